@@ -32,8 +32,8 @@ const SESSIONS_MAX: u64 = 16 * 1024;
 /// caller may use all but two of these permits.
 const LISTINGS_MAX: usize = 8;
 
-/// The state that the HTTP requests of a node share. A node has one if its port is open, or once
-/// another node forwards a request to it.
+/// The state that the HTTP requests of a node share. A node creates this state if it listens for
+/// HTTP, or else when another node first forwards a request to it.
 pub struct Port {
     /// The node that serves this port.
     host: Arc<dyn Host>,

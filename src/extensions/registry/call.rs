@@ -14,8 +14,8 @@ pub(super) enum Call {
     Api { caller: Caller, request: Request },
     /// A question about a schema id, from the validation of produced records.
     Lookup(Lookup),
-    /// As `Api`, with the user groups that the caller's login token names, from a node that applies
-    /// the ACLs of groups.
+    /// As `Api`, with the user groups that the caller's login token names. A node sends this
+    /// variant if it applies the ACLs of user groups.
     ApiWithGroups { caller: Caller, request: Request, groups: TokenGroups },
 }
 

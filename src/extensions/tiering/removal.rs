@@ -1,10 +1,10 @@
 //! A leader's part in putting records into the bucket before they are deleted. The messages travel
 //! between nodes, so the order of their fields and variants must not change.
 //!
-//! This lets an operator undo the deletion of a topic or of records during a *grace period*, for
-//! which the bucket keeps their objects. Records that tiering does not upload are saved by a
-//! *restore point* (or *point*), a state of the cluster in the bucket. A *receipt* notes whether
-//! the deleted records had reached the bucket.
+//! Uploading first lets an operator undo the deletion of a topic or of records during a *grace
+//! period*, for which the bucket keeps their objects. Records that tiering does not upload are
+//! saved by a *restore point* (or *point*), a state of the cluster in the bucket. A *receipt* notes
+//! whether the deleted records had reached the bucket.
 
 use super::{Error, Tiering};
 use purlin_base::types::{Offset, PartitionId};
@@ -75,8 +75,9 @@ impl Tiering {
         if offsets.high_watermark < end {
             return Some(SaveProgress::Blocked(UnsavedCause::Upload));
         }
-        // An emptied log may have lost records that were never saved. A restore can tell that only
-        // if a point has the log's end.
+        // A restore point is needed if the topic is not tiered, or if its log has been emptied. An
+        // emptied log may have lost records that were never saved, and a restore can detect that
+        // loss only if a restore point has recorded the log's end offset.
         let Some(config) = config.filter(|_| !is_deleted) else {
             return Some(SaveProgress::NeedsPoint(end));
         };

@@ -41,9 +41,10 @@ impl Tiering {
             manifest.unfold(page_index, &page);
         }
         self.check_claim(home.cluster, AccessIntent::Write(Some(id))).await?;
-        // `grace_ms` is how long unneeded objects are kept. A head is an object that lets the topic
-        // be restored without the metadata, and the retired one points to the manifest from before
-        // the truncation.
+        // `grace_ms` is how long unneeded objects are kept. A head is an object that points to a
+        // manifest, so that the topic can be restored without the metadata. The retired head that
+        // is written here points to the manifest from before the truncation, so that the truncated
+        // records stay reachable for that time.
         if self.settings(&image).grace_ms > 0
             && let Some(head) = heads::newest(&store, &home, index).await?
         {
@@ -52,8 +53,9 @@ impl Tiering {
         }
         let object = ObjectId {
             generation: bounds.generation() + 1,
-            // The next leader epoch is used, so that a rebuild of a lost manifest from the bucket's
-            // objects ignores what the leader itself has uploaded in this generation.
+            // The leader may have uploaded objects with the same generation number. The next leader
+            // epoch ranks this manifest above them, so that they are ignored if a lost manifest is
+            // rebuilt from the bucket's objects.
             leader_epoch: committed.leader_epoch.next(),
             nonce: self.random(),
         };

@@ -1,9 +1,9 @@
-//! The membership changes that a node deployed by the Helm chart makes by itself, and that an
-//! operator makes by hand elsewhere.
+//! The membership changes that a node makes by itself if the Helm chart has deployed it. In other
+//! deployments, an operator makes them by hand.
 //!
-//! A pod's volume outlives a scale-down, and its address outlives its volume. So a pod that finds
-//! the directory of a removed node joins again, and a pod whose new node has taken over an old
-//! node's address removes that old node from the cluster.
+//! A pod's volume survives a scale-down, so a later pod may find the data directory of a removed
+//! node. That pod joins again as a new node. A pod also keeps its address if its volume is lost.
+//! The new node in that pod then removes the old node with the same address from the cluster.
 
 use crate::{Error, data_dir};
 use purlin_base::env::disk::{Disk, RealDisk};

@@ -1,9 +1,10 @@
 //! Measures how long a torture run waits for a CPU, and records long waits in the run's history.
 //! `check::starvation` uses them to excuse deadlines that were missed on an overloaded machine.
 //!
-//! A thread of its own sleeps and then computes briefly. It takes no lock and makes no request
-//! while it measures, so a cluster that hangs cannot delay it. It needs the computation because
-//! a scheduler wakes a sleeper promptly even on a machine that is far overloaded.
+//! For each sample, a dedicated thread sleeps and then computes briefly. Any time beyond the sleep
+//! and the computation was spent waiting for a CPU. The thread takes no lock and makes no request
+//! while it measures, so a cluster that hangs cannot delay it. It needs the computation because a
+//! scheduler wakes a sleeper promptly even on a machine that is far overloaded.
 
 use super::check::{CPU_WAIT, CpuWait};
 use super::recorder::Recorder;

@@ -1,4 +1,4 @@
-//! Gives the files that root has created in another user's directory to that user.
+//! Changes the owner of files that root has created in another user's directory to that user.
 
 use rustix::fs::{self, Dir, FileType, Gid, Mode, OFlags, Stat, Uid};
 use rustix::io::{Errno, Result};
@@ -24,8 +24,8 @@ pub fn restore_owner(dir: &Path) -> io::Result<()> {
 }
 
 /// Gives the entries below `dir` that root owns to the user and group in `top_stat`, which
-/// describes the top directory. That user could plant a link to any of root's files in order to be
-/// given that file. So this works on descriptors, and skips symbolic and hard links.
+/// describes the top directory. That user could plant a link to any of root's files in order to
+/// become the file's owner. So this works on descriptors, and skips symbolic and hard links.
 fn chown_entries(dir: &OwnedFd, top_stat: &Stat, depth: usize) -> Result<()> {
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     for entry in Dir::read_from(dir)? {

@@ -43,7 +43,8 @@ pub struct Saved {
     pub cut: OffsetSnapshot,
     /// The copied records. For a tiered partition, they are only those from the stable offset on.
     pub snapshot: Option<Snapshot>,
-    /// Whether the log has lost records that the previous snapshot held.
+    /// Whether the log has lost records that the previous snapshot held. That snapshot may then be
+    /// the only copy of those records.
     #[serde(default)]
     pub follows_loss: bool,
 }

@@ -2,9 +2,9 @@
 //! machine or pod, with an empty disk.
 //!
 //! The new node is the *successor*, and the old one its *predecessor*. The predecessor counts as
-//! dead at once, so its replicas and its vote move to other nodes. It keeps each replica until the
-//! replacement is in sync, so if the predecessor is not really dead, the only cost is needless
-//! copying.
+//! dead at once, so its replicas and its vote move to other nodes. The predecessor stays assigned
+//! to each partition until the replica that replaces it is in sync, so if the predecessor is not
+//! really dead, the only cost is needless copying.
 
 use super::model::{Partition, State};
 use super::node_registry::Node;
@@ -32,9 +32,9 @@ fn partitions(state: &State) -> impl Iterator<Item = &Partition> {
     state.topics().flat_map(|topic| topic.partitions()).map(|(_, partition)| partition)
 }
 
-/// Whether the cluster has all the redundancy that this node and its predecessors should give it.
-/// Partitions without a leader do not count, because nobody can catch up with them. Nor do replicas
-/// that a reassignment is still adding.
+/// Whether this node is active and in the ISR of all its partitions, and its predecessors hold no
+/// vote or replica any more. Partitions without a leader do not count, because nobody can catch up
+/// with them. Nor do replicas that a reassignment is still adding.
 pub fn is_in_sync(state: &State, voters: &[NodeId], id: NodeId) -> bool {
     let predecessors: Vec<NodeId> = predecessors(state, id).collect();
     let is_lacking = |partition: &Partition| {

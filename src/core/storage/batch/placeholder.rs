@@ -1,9 +1,10 @@
 //! Batch headers that stand in for missing records, so that a segment stays a sequence of batches.
 //!
 //! A *placeholder* spans a corrupt range until it is repaired. Its checksum covers its header only,
-//! so every reader, older releases included, steps over it and refuses to serve it. A *filler* is a
-//! valid batch without records, like those that compaction leaves, and consumers skip it. It stands
-//! for records that are lost for good.
+//! so it fails the normal checksum test of a batch. Every reader, older releases included, can
+//! therefore step over it by its length, but refuses to serve it. A *filler* is a valid batch
+//! without records, like those that compaction leaves, and consumers skip it. It stands for records
+//! that are lost for good.
 
 use purlin_base::protocol::records::BatchHeader;
 use purlin_base::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};

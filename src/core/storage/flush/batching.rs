@@ -45,8 +45,9 @@ impl Drop for EnqueueOnDrop {
 }
 
 /// Runs `append`, which writes about `bytes` to some logs. Only afterwards are its flush requests
-/// queued and the logs' readers woken, so `append` must not wait for a flush or a reader. Above
-/// `FLUSH_BATCH_BYTES_MAX`, flush requests are queued at once, so that writes overlap with syncs.
+/// queued and the logs' readers woken, so `append` must not wait for a flush or a reader. If
+/// `bytes` exceeds `FLUSH_BATCH_BYTES_MAX`, flush requests are queued at once, so that writes
+/// overlap with syncs.
 pub fn batch_flushes<T>(bytes: usize, append: impl FnOnce() -> T) -> T {
     let is_outermost = bytes <= FLUSH_BATCH_BYTES_MAX && HELD.with_borrow(Option::is_none);
     wakeups::batched(|| {

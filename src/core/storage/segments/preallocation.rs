@@ -1,10 +1,9 @@
 //! Preallocation: zeros after the last batch of the active segment, for later appends to overwrite.
 //!
-//! Syncing a file that has grown means writing its new length too, which takes the file system a
-//! step of its journal, on top of the bytes. Where batches are synced one by one, zeros are
-//! therefore written ahead of them, as many as the segment has bytes, up to a limit, and most syncs
-//! then leave the length unchanged. For a large segment, disk blocks are also allocated ahead in
-//! large steps.
+//! Syncing a file that has grown also writes its new length, which costs an extra commit of the
+//! file system's journal. If batches are synced one by one, zeros are therefore written ahead of
+//! them, so that most syncs leave the length unchanged. The zeros double the file's size, up to a
+//! limit. For a large segment, disk blocks are also allocated ahead in large steps.
 //!
 //! Invariants:
 //! - Only the active segment has such zeros, apart from what a crash left. A log that was

@@ -1,7 +1,8 @@
-//! What a log's next flush must make durable besides its dirty segments, and the flush in flight.
+//! Tracks the changes that a log's next flush must make durable, besides its dirty segments. It
+//! also tracks the offset that the flush in flight may report as flushed.
 //!
 //! Invariants:
-//! - A change is noted here until a flush that began after it takes it over.
+//! - A change stays noted here until a flush begins that covers it.
 //! - The flush in flight does not mark any offset as flushed that was truncated since it began.
 
 use purlin_base::env::disk::DiskFile;
@@ -73,7 +74,8 @@ impl UnsyncedChanges {
         self.dir_changed || !self.files.is_empty()
     }
 
-    /// The appended bytes, if an entry in the write-ahead log would cover every change.
+    /// Returns the number of appended bytes if the log has only been appended to. A flush can then
+    /// write an entry to the write-ahead log, and need not sync the log's own files.
     pub(crate) fn only_appends(&self) -> Option<u64> {
         (!self.rewrite && !self.has_files_or_dir_change()).then_some(self.bytes)
     }

@@ -116,7 +116,8 @@ fn classify(Described { own, of_broker, mut effective }: Described, state: &Stat
         };
         configs.skipped.push(format!("{key}={value}: {reason}"));
     }
-    // Values from different levels may form a pair that one topic cannot be given.
+    // The values come from both the topic and the broker, so the minimum compaction lag may exceed
+    // the maximum. One topic cannot be given such a pair, so `reconcile` raises the maximum.
     purlin_settings::reconcile(&mut configs.copied);
     configs
 }

@@ -2,8 +2,9 @@
 //!
 //! A queue is a share group. Its *redrive* is another share group, which reads the dead-letter
 //! topic and sends those records back to the queue's topics. The redrive's position thus tells
-//! which records were added to the queue's topics, so it is cut over together with them. A cut-over
-//! to this cluster is either a planned *promotion* or an unplanned *failover*.
+//! which records were added to the queue's topics, so the position must move to this cluster
+//! together with those topics. Such a move is a *cut-over*: either a planned *promotion* or an
+//! unplanned *failover*.
 
 use super::group_configs::TopicsByGroup;
 use super::late_writes;
@@ -67,9 +68,10 @@ impl Redrives {
             && self.links(image, group).all(|linked| linked.is_some_and(|link| link.phase.copies()))
     }
 
-    /// Looks for records that the source accepted after a promotion. Call it after reading the
-    /// redrives' positions, which may count such records as sent. It returns an error only during a
-    /// promotion, which cannot postpone copying a position until the mirror's next pass.
+    /// Looks for late writes: records that the source accepted after a promotion, and that were
+    /// therefore not copied. Call it after reading the redrives' positions, because a position may
+    /// count a late write as sent. A failed check is returned as an error only during a promotion,
+    /// which cannot postpone copying a position until the mirror's next pass.
     pub(crate) async fn watch(&mut self, task: &Task, source: &Source) -> Result<()> {
         let image = task.node.image();
         let is_promoted = |group| self.links(&image, group).flatten().any(|link| link.is_promoted);
@@ -82,9 +84,10 @@ impl Redrives {
         Ok(())
     }
 
-    /// Whether the redrive's position at the source may count records as sent that reached the
-    /// queue's topics too late to be copied. This is assumed after a failover, because nothing
-    /// looks for such records then.
+    /// Whether the redrive at the source may have sent records to the queue's topics too late for
+    /// the mirror to copy them. Its position would then be past dead letters that this cluster's
+    /// queue never got. This is assumed after a failover, because nothing looks for such records
+    /// then.
     pub(crate) fn is_overrun(&self, image: &Image, group: &str) -> bool {
         let mut moved = self.links(image, group).flatten().filter(|link| !link.phase.copies());
         moved.any(|link| !link.is_promoted || link.is_overrun || self.is_watch_failing)

@@ -10,7 +10,8 @@ use std::io::Write as _;
 
 /// The most results of a jq filter for one record.
 const JQ_RESULTS_MAX: usize = 100_000;
-/// The most bytes in those results, besides one record of the largest size.
+/// The most bytes in all results for one record. The largest allowed record size is added to this
+/// limit.
 const JQ_RESULT_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// The variables of a filter: the record's key as a string or null, the name of its file, topic or
@@ -66,8 +67,8 @@ impl Filters {
     }
 
     /// Passes the key and value of each result to `emit`, and returns the number of results. After
-    /// an error, the caller must discard those already emitted. If `warning` is `None`, it receives
-    /// any warning about this record.
+    /// an error, the caller must discard those already emitted. A warning about this record is
+    /// stored in `warning`, unless that already holds one.
     pub(super) fn run(
         &self,
         input: &Input,

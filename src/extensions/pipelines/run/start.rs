@@ -2,8 +2,9 @@
 //! definition.
 //!
 //! The offsets are found once, and stored in the state topic (the compacted topic that has all
-//! pipelines' state) before anything is read. A restart before the first commit would otherwise
-//! find a later end, and skip records.
+//! pipelines' state) before anything is read. Otherwise a pipeline that begins at a topic's end,
+//! and restarts before its first commit, would look up a later end offset and skip the records in
+//! between.
 //!
 //! An `Attempt` is one run of the pipeline, from its start to the next outage. An instance is one
 //! process that runs the pipeline.
@@ -89,8 +90,8 @@ async fn after_loss(
         save(attempt, &Reload::key(topic), &reload).await?;
         return Ok(reload.offsets(&starts));
     }
-    // A `Backlog` stores the topic's current ends. The pipeline's steps need them to tell which
-    // repeated rows are safe to skip.
+    // A `Backlog` stores the topic's current ends. A repeated row below those offsets must not be
+    // skipped as a duplicate, because its original may have been deleted before the sink got it.
     if attempt.steps.needs_backlog() {
         let topic_id = cluster.require_topic(topic).await?.id.to_string();
         let lookup =

@@ -33,8 +33,9 @@ pub(crate) struct FileWriter {
     /// The output, which is created with the first row group.
     file: Option<Box<SerializedFileWriter<Vec<u8>>>>,
     rows: u64,
-    /// The true bounds of the float column chunks whose bounds in the footer were widened or
-    /// dropped for older readers.
+    /// The original statistics of float column chunks, which are kept for the file's `Metrics`. The
+    /// footer has wider bounds or none for these chunks, because older readers need another sort
+    /// order for floats (see `float_order`).
     exact_statistics: ExactStatistics,
 }
 

@@ -10,7 +10,8 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
 
 /// The threads that encode row groups. Two are enough to keep up with the runner. The blocking pool
-/// is not used, because glibc keeps freed memory for each of its many threads.
+/// is not used, because it has many threads, and glibc's allocator holds on to freed memory for
+/// each thread.
 static ENCODERS: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
     Builder::new_multi_thread().worker_threads(2).thread_name("purlin-encode").build()
 });

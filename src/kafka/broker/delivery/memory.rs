@@ -63,8 +63,9 @@ impl MemoryAccount {
         }
     }
 
-    /// The most records that this share-partition may track. A quarter of the memory that the
-    /// others do not use is left for later share-partitions.
+    /// The most records that this share-partition may track. It may take three quarters of the
+    /// memory that the other share-partitions do not use, so that some remains for those that need
+    /// it later.
     pub(super) fn records_max(&self) -> i64 {
         let others = self.memory.records.load(Ordering::Relaxed) - self.records;
         ((self.memory.records_max - others) / 4 * 3).clamp(TRACKED_RECORDS_MIN, TRACKED_RECORDS_MAX)

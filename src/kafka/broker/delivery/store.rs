@@ -1,5 +1,6 @@
-//! The task of a *queue* (a loaded share-partition) that writes its state to the *store* (the share
-//! coordinator), and that wakes up when a record's acquisition lock or delivery delay ends.
+//! The background task of a *queue* (a loaded share-partition). The task writes the queue's state
+//! to the *store* (the share coordinator). It also wakes up when a record's acquisition lock or
+//! delivery delay ends.
 //!
 //! One call is in flight at a time. It carries all changes since the last one, so that the members
 //! of a busy partition share their writes. Each request that waits for the call has a *ticket*,
@@ -20,7 +21,8 @@ struct Changes {
     stored: Stored,
     /// The count of unfinished offsets that retention, compaction or DeleteRecords has removed.
     expired: ExpiredCount,
-    /// The pages to store of the job index, which has the keys and due times of waiting records.
+    /// The pages of the job index that this write stores. That index has the keys and due times of
+    /// waiting records.
     pages: Vec<Page>,
     page_metadata: PageMetadata,
 }

@@ -29,8 +29,9 @@ pub(crate) struct Call {
     pub(super) client_host: Str,
     /// Size of the whole request.
     pub(super) frame_bytes: usize,
-    /// The other nodes to which this connection was referred, while this node has no metadata
-    /// quorum and only serves reads.
+    /// Tracks the other nodes to which this connection's client has been sent, such as a follower
+    /// to read from. It also has the connection's state while this node has no metadata quorum and
+    /// only serves reads.
     pub(super) referrals: Arc<Referrals>,
     /// Ends the connection's share sessions when it closes.
     pub(super) shares: Arc<delivery::Connection>,
@@ -66,9 +67,10 @@ impl Call {
         }
     }
 
-    /// The connection of a transactional request. To tell whether a request on an old connection is
-    /// late, the node may ask the client to repeat it. A client that cannot be asked counts as
-    /// still using this connection, unless it has used a newer one.
+    /// The connection of a transactional request. A request is *late* if the client has already
+    /// abandoned its connection. To find that out, the node may ask the client to repeat the
+    /// request. A client that cannot be asked (see `can_retry`) counts as still using this
+    /// connection, unless it has used a newer one.
     pub(super) fn producer_connection(&self) -> &Arc<late::Connection> {
         if !self.can_retry {
             self.connection.confirm();

@@ -40,7 +40,8 @@ pub struct Context {
 }
 
 impl Context {
-    /// Lets a request wait until this node has taken up a leadership that the metadata gives it.
+    /// Returns a handle with which a request can wait for a local replica to become the leader, if
+    /// the metadata already names this node as the leader.
     pub(crate) fn roles(&self) -> Roles<'_> {
         Roles::new(self.node_id, &self.metadata, &self.partitions)
     }

@@ -21,12 +21,13 @@ const HOST_PREFIX: &str = "node-";
 pub struct Delegated {
     /// The client port's acceptor, while that port runs.
     serving: Mutex<Option<Arc<dyn Acceptor>>>,
-    /// Counts the connections of the HTTP port, each of which holds a clone.
+    /// Each connection of the HTTP port holds a clone of this `Arc`, so its reference count tells
+    /// how many are open.
     sockets: Arc<()>,
 }
 
-/// Takes delegated connections while the client port runs. The node hands out [`Delegated`] before
-/// that port exists.
+/// Takes delegated connections while the client port runs. It is registered separately, because the
+/// node hands out [`Delegated`] before that port exists.
 pub(super) trait Acceptor: Debug + Send + Sync {
     /// Serves `pipe` as a connection of `caller`, or closes it if there are too many.
     fn accept(self: Arc<Self>, caller: Session, pipe: Pipe);
@@ -73,8 +74,7 @@ impl Delegated {
     }
 
     /// Applies the connection quota to a socket of the HTTP port, and returns `None` if it must
-    /// close. Until the result is dropped, the socket counts against the file descriptors of Kafka
-    /// clients.
+    /// close. Until the result is dropped, Kafka clients may use one file descriptor fewer.
     pub async fn admit_socket(&self, address: IpAddr) -> Option<Arc<()>> {
         let serving = self.serving.lock().clone();
         match serving {

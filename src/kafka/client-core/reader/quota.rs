@@ -57,7 +57,8 @@ impl Quota {
             None => None,
         };
         // The fetch size is halved for each empty response in a row, because Kafka never sends a
-        // response that alone exceeds the quota of its whole window.
+        // response that is larger than the quota allows for a whole measurement window. Repeating
+        // the same fetch could then fail for ever.
         let halvings = state.as_ref().map_or(0, |state| state.empty_responses.min(30));
         request.max_bytes = (request.max_bytes >> halvings).max(1);
         let (row, delay) = match send(cluster, node, &request, &what).await {

@@ -51,6 +51,8 @@ impl Topics for ImageTopics<'_> {
     }
 
     /// The part of the time from `since` to `now` that counts towards a committed offset's expiry.
+    /// It leaves out pauses of the topic's retention and, for a mirrored topic, the time since the
+    /// partition was last in sync with its source.
     fn counted_ms(
         &self,
         id: TopicId,

@@ -60,8 +60,9 @@ pub(super) async fn run(args: ClusterArgs) -> Result<(), Failure> {
 
 /// Builds a row for every node of the cluster, including what each reports about itself.
 pub(crate) async fn rows(admin: &Admin) -> Result<Vec<NodeRow>, Failure> {
-    // The client may have reached a read-only node that is cut off from the quorum. This request
-    // comes first, because it switches the client to the majority's nodes, if there are any.
+    // The client may have reached a read-only node that is cut off from the quorum. The metadata
+    // request of `all_topics` comes first, because it switches the client to a node that has a
+    // quorum, if there is one.
     let topics = admin.all_topics().await?;
     let cluster = admin.describe_cluster().await?;
     let quorum = tokio::time::timeout(REPORT_TIMEOUT, admin.describe_quorum());

@@ -9,7 +9,7 @@ use purlin_settings::config::{HostPort, LATER_SEEDS_VARIABLE, NodeFlags, StartMo
 use purlin_terminal::failure::Failure;
 
 /// Creates the cluster if this node is the first seed and a majority of the seeds have no cluster
-/// yet. Otherwise it joins.
+/// yet. Otherwise the node joins the cluster.
 pub(super) fn serve(seeds: &[String], new: &NewNode) -> Result<(), Failure> {
     let address = |text: &str| HostPort::parse(&text.trim().to_ascii_lowercase());
     let own_address = new.node.advertise_rpc.as_deref().and_then(address);

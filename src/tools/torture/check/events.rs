@@ -1,9 +1,10 @@
 //! The events that the torture workload `state` records in the run's history. That workload tests
 //! compaction, transactions, deletion and backups, and reads every replica.
 //!
-//! Each event is stored as JSON in a mark: a history entry that has the form of a fault, but
-//! records an observation. Times are milliseconds since the start of the run. An incarnation of a
-//! topic lasts from its creation to its deletion. An `observer` names the reader in findings.
+//! Each event is stored as JSON in a *mark*. A mark is a history entry with a name and a text. The
+//! history uses the same kind of entry for injected faults, but a mark only records an observation.
+//! Times are milliseconds since the start of the run. An incarnation of a topic lasts from its
+//! creation to its deletion. An `observer` names the reader in findings.
 
 use serde::{Deserialize, Serialize};
 

@@ -21,8 +21,8 @@ impl Model {
                 .chain(self.first_read(commit).filter(|_| is_unique_offset))
                 .min()
         };
-        // `newest` is the last one sent of the commits that had taken effect before the read began.
-        // It overwrites every commit that took effect before it was sent.
+        // Among the commits that had taken effect before the read began, `newest` is the one that
+        // was sent last. It overwrites every commit that took effect before it was sent.
         let newest = (commits.iter().copied())
             .filter(|commit| applied(commit).is_some_and(|at| at < read.began))
             .map(|(commit, _)| commit)

@@ -1,5 +1,6 @@
 //! Which fetch responses a follower applies to one partition of its fetch session. Several fetches
-//! may be in flight, so the leader sends records ahead, without waiting for a new position.
+//! may be in flight, so the leader sends further records without waiting for the follower's next
+//! fetch offset (its *position*).
 //!
 //! A response does not say which position it refers to, and compaction allows gaps between offsets.
 //! So records that were sent ahead are accepted only if they begin exactly at the log end. Anything
@@ -22,7 +23,8 @@ pub(super) enum Flow {
 }
 
 impl Flow {
-    /// The log end that a response is about, or `None` if the response must be ignored.
+    /// Returns the offset at which the response continues the follower's log, or `None` if the
+    /// response must be ignored.
     pub(super) fn admit(
         self,
         requested: Offset,

@@ -14,8 +14,9 @@ use std::time::{Duration, Instant};
 /// The longest time that a run with `--exit-at-end` waits for rows without a line end.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// Time that is added to the wait for a last row, so that the same wait also covers files that were
-/// last written just after the first file that is waited for.
+/// Time that is added to the wait for a last row without a line end. All files share one wait,
+/// which begins with the first such row. The margin lets that wait also cover files that were
+/// written slightly later.
 const WAIT_MARGIN: Duration = Duration::from_secs(2);
 
 /// The most files that an error names.

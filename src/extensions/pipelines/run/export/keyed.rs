@@ -49,8 +49,9 @@ impl Export<'_> {
         Ok(())
     }
 
-    /// Sets the offset from which the sink needs tombstones, in partitions of which it has read
-    /// nothing. If a leader cannot report that offset now, the sink needs all tombstones.
+    /// Sets the offset from which the sink needs tombstones, in partitions of which the sink has
+    /// read nothing. A tombstone is not needed if the sink can never have received the record that
+    /// it deletes. If a leader cannot report that offset now, the sink needs all tombstones.
     pub(super) async fn set_needed_tombstones(
         &mut self,
         topic_partitions: &[TopicPartition],
@@ -79,8 +80,9 @@ impl Export<'_> {
             };
             for (topic_partition, reported) in reported {
                 let Some(claim) = self.claims.get_mut(&topic_partition) else { continue };
-                // If partitions were added and the sink already has an offset here, it may have got
-                // these keys from other partitions. It then still needs all tombstones.
+                // If partitions were added and the sink already has an offset here, the sink may
+                // have received this partition's keys from the partitions that they were in before.
+                // The sink then still needs all tombstones.
                 if claim.stored.is_none() || !partition_additions.has_grown() {
                     claim.tombstones_from = tombstones::unneeded_below(
                         reported,
