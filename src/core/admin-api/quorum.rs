@@ -1,7 +1,7 @@
 //! The requests and responses of `purlin quorum move-vote` and `move-controller`.
 //!
-//! They travel as JSON on the client port, and between nodes, where the order of fields and
-//! variants is the format.
+//! They travel as JSON on the client port. Between nodes, fields and variants are identified by
+//! their position, so reordering them would change the wire format.
 
 use purlin_base::types::NodeId;
 use serde::{Deserialize, Serialize};

@@ -19,8 +19,9 @@ const LOGGERS: [(&str, &str); 5] = [
     ("purlin_storage", "::log"),
 ];
 
-/// Returns the two parts of a module's target that follow [`ROOT`]: the text that replaces the
-/// crate's name or its `purlin_` prefix, and the rest of the module path.
+/// Returns the two parts of a module's target that follow [`ROOT`]. For a crate in `LOGGERS`, they
+/// are its text there, and the module path after the crate's name. For any other crate, they are
+/// `::`, and the module path without a leading `purlin_`.
 const fn parts(module: &str) -> (&[u8], &[u8]) {
     let module = module.as_bytes();
     let mut row = 0;

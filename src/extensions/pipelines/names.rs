@@ -5,7 +5,8 @@ use crate::limits::connect as limits;
 /// In a sink's topic, this stands for the table that a record came from.
 pub(super) const TABLE_PLACEHOLDER: &str = "{table}";
 
-/// What [`TABLE_PLACEHOLDER`] stands for in the topic of `table`.
+/// Returns the text that replaces [`TABLE_PLACEHOLDER`] for `table`. It is the table's name, with
+/// `_` for each character that a topic's name cannot have.
 pub(super) fn topic_part(table: &str) -> String {
     table.replace(|character| !is_name_char(character), "_")
 }

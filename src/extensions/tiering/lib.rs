@@ -7,8 +7,9 @@
 //! locally or in the bucket.
 //!
 //! Another *copy* of the cluster, such as one started from cloned disks, may use the same bucket.
-//! The bucket is *ahead* if it has writes that this cluster's metadata lacks. A *dispute* is an
-//! object with which a copy that may not write asks the other to delete nothing.
+//! The bucket is *ahead* if it has writes that this cluster's metadata lacks. A copy that finds the
+//! bucket taken over by another copy is fenced, and stops uploading. It then writes a *dispute*, an
+//! object that keeps the other copy from deleting records in the bucket.
 //!
 //! [`start`] is the entry point.
 //!

@@ -1,8 +1,9 @@
 //! Notices seeds (the configured addresses of other nodes) that belong to another cluster, as when
 //! each machine has created its own.
 //!
-//! Invariant: only a node whose cluster never had another member is refused or reported unhealthy.
-//! For any other node, the seed may be the one that is wrong, or an address that was reused.
+//! Invariant: such a seed keeps this node from starting, or makes it unhealthy, only if this node's
+//! cluster never had another member. Otherwise the seed may be the node that is in the wrong
+//! cluster, or its address may have been reused.
 
 use super::broker::Broker;
 use crate::Error;

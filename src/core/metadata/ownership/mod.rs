@@ -2,7 +2,8 @@
 //!
 //! A copy of a data directory has the same ids as its original. Only the incarnation, an id that is
 //! new at each start, tells their processes apart, and only the address tells which directory is
-//! more likely the original.
+//! more likely the original. A *barred* directory is one that refuses to start at a new address,
+//! because it is probably a copy.
 //!
 //! ```text
 //! start --AddressRecord--> stored address ----------------------+--> Registrations --> serves
@@ -14,12 +15,11 @@
 //!
 //! Invariants:
 //! - Two processes never hold a session for one id at the same time.
-//! - A directory that has seen a duplicate from a new address stays barred until an operator decides.
+//! - A directory that starts at a new address, and finds another live process with its node id,
+//!   stays barred until an operator decides.
 //! - A directory at its stored address is never barred.
 //!
 //! All of this is pure. `node::ownership` and the controller's event loop do the I/O.
-//!
-//! A barred directory is one that refuses to start at a new address, because it is probably a copy.
 
 mod copy_check;
 mod record;

@@ -2,7 +2,8 @@
 //! log is on disk. This module does no I/O.
 //!
 //! Invariant: a log is truncated below that offset only after the files have recorded a lower one.
-//! Otherwise a power loss during the truncation would look like a loss of records.
+//! Otherwise, after a power loss during the truncation, the log would end below its recovery point,
+//! which looks like a loss of flushed records.
 
 use purlin_base::types::Offset;
 

@@ -3,8 +3,9 @@
 //! election must not assume that its log is complete (decision 010).
 //!
 //! The names of the logs are only in memory. On disk, one empty file says that some tail was
-//! discarded, so that a start needs only one sync however many logs are affected. If the next start
-//! still finds the file, every log is assumed to have lost its tail.
+//! discarded, so that a start needs only one sync however many logs are affected. The file is
+//! removed once all those logs have been in sync again. If the node restarts before that, the names
+//! are lost, so every log is assumed to have lost its tail.
 
 use crate::error::{Error, ignore_disk_full};
 use crate::file::access::replace_small;

@@ -40,8 +40,9 @@ impl DeleteHorizons {
         }
     }
 
-    /// Returns an offset, at most `horizon`, that is above every kept tombstone below `horizon`.
-    /// This `horizon` is not a time, but the offset below which tombstones may be removed.
+    /// Returns an upper bound for the offsets of the tombstones that compaction could remove, if it
+    /// may only remove those below `horizon`. Unlike a delete horizon, `horizon` is an offset. The
+    /// result is at most `horizon`.
     pub(crate) fn tombstones_below(&self, horizon: Offset) -> Offset {
         let last = self.tombstones.iter().rfind(|(_, range)| range.start < horizon);
         last.map_or(Offset::ZERO, |(_, range)| range.end.min(horizon))

@@ -1,10 +1,12 @@
 //! Stores and reads the *parts* of the catalog, the description of a cluster in its bucket.
 //!
-//! Each update of the catalog writes a new object, a *version*. Parts are separate immutable
-//! objects that a version names: its large fields, and replaced restore points. They are stored
-//! under `points/` with the topic snapshots, and the same cleanup deletes both. A *restore point*
-//! has the offsets of all groups and partitions as of one moment. A part's id is random, and only
-//! borrows the type `ClusterId`.
+//! Each update of the catalog writes a new object, a *version*. A *restore point* has the offsets
+//! of all groups and partitions as of one moment.
+//!
+//! A part is a separate immutable object that a version refers to by id. It holds one large field
+//! of the catalog, or an earlier restore point that a newer one has replaced. Parts are stored
+//! under `points/` with the topic snapshots, and the same cleanup deletes both. A part's id is
+//! random, and only borrows the type `ClusterId`.
 
 use super::catalog::Catalog;
 use super::point::Point;
@@ -34,7 +36,8 @@ const INLINE_BYTES_MAX: usize = 16 * 1024;
 const RARELY_CHANGED_FIELDS: [&str; 5] = ["access", "configs", "receipts", "schemas", "topics"];
 
 /// The names of a part's two copies. A field's part is stored twice, because many versions share
-/// it, so that falling back to an older version would not make up for its loss.
+/// it. If the only copy were lost, the older versions that a reader falls back to would be
+/// unreadable too.
 const COPIES: [&str; 2] = ["part", "spare"];
 
 /// The top-level fields of a catalog or a part, each as unparsed JSON.

@@ -10,8 +10,9 @@
 //! Invariants:
 //! - A position moves only past records that were put in a response, filtered out, or never
 //!   committed.
-//! - A read fails with 410 Gone only if the partition's leader, or metadata as new as the quorum's,
-//!   shows that its position no longer exists.
+//! - A read fails with 410 Gone only on current evidence that its position no longer exists. That
+//!   evidence comes from the partition's leader, or from metadata that has caught up with the
+//!   quorum.
 //! - A reader that waits holds no records and no connection of its own.
 
 mod cursor;

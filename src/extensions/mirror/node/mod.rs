@@ -84,8 +84,9 @@ impl Node {
         self.progress_by_mirror.lock()
     }
 
-    /// Whether this node is the controller and is sure of its lease, so that it may run the
-    /// mirrors' directors, the tasks that copy metadata and carry out cut-overs.
+    /// Whether this node may run the mirrors' *directors*, the tasks that copy metadata and carry
+    /// out cut-overs. It must be the controller, and its lease must be current, because otherwise
+    /// it may have been fenced without knowing it.
     pub(super) fn is_director(&self, image: &Image) -> bool {
         image.controller() == Some(self.host.node) && !self.host.metadata.may_be_fenced()
     }

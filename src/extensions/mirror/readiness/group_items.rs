@@ -24,8 +24,8 @@ pub(crate) fn name(group: &str) -> String {
 
 /// One item for each topic in which the group's `stored` positions differ from those that were
 /// `sent`. If the group is ahead here, either its application has already moved to this cluster, or
-/// it was used here in a test. That is a gap only with `ran_at_source`, which says that the group
-/// was also in use at the source, and so has not moved.
+/// it was used here in a test. `ran_at_source` says that the group was also in use at the source,
+/// which rules out a move. Only then is being ahead a gap.
 pub(crate) fn diverged(
     group: &str,
     sent: &Offsets<'_>,
@@ -58,8 +58,10 @@ pub(crate) fn diverged(
     worst.into_iter().map(item).collect()
 }
 
-/// The stored gaps of the groups that could not be compared this time. They are kept, because
-/// nothing else records that such a group was used here in a test.
+/// Returns those of the `stored` gaps whose groups this round could not compare with the source.
+/// That is the case if the group's item in `items`, or the item `groups` for all of them, is
+/// `Behind` or cannot be waived. These gaps are kept, because nothing else records that such a
+/// group was used here in a test.
 pub(crate) fn uncompared_gaps(stored: &Notes, items: &[Item]) -> Notes {
     let pending =
         items.iter().filter(|finding| finding.state == ItemState::Behind || !finding.is_waivable);

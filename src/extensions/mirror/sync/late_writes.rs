@@ -13,8 +13,8 @@ use purlin_client_core::bulk::Bound;
 use purlin_metadata::state::mirror::Step;
 use std::collections::BTreeMap;
 
-/// Describes the promoted partitions whose source has got more records, and marks their topics as
-/// overrun.
+/// Returns a message for each promoted partition whose source has records beyond the fork, and
+/// marks those topics as overrun in the metadata.
 pub(crate) async fn watch(task: &Task, source: &Source) -> Result<Vec<String>> {
     let image = task.node.image();
     // A topic's *link* records its source topic and the state of its mirroring.

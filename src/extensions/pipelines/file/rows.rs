@@ -123,9 +123,9 @@ impl Rows {
         Ok(Reader::resume(options, &start).map(|reader| self.reader = reader))
     }
 
-    /// Returns the records in `buffer`, and how many bytes after `position` they take. `buffer`
-    /// starts with bytes from just before `position`, which were read earlier. `Mark::window` gives
-    /// their number.
+    /// Returns the records in `buffer`, and how many bytes after `position` they take. The first
+    /// `position.mark.window()` bytes of `buffer` lie before `position`, and were read earlier. The
+    /// new bytes follow them.
     pub(super) fn split(
         &mut self,
         buffer: &Bytes,

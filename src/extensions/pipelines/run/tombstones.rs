@@ -1,10 +1,13 @@
-//! Stops a sink that keeps one row for each key before it reads past a tombstone that compaction
-//! has removed, because the deleted row would stay in the sink.
+//! Stops a pipeline if compaction has removed a tombstone that the pipeline has not read yet. A
+//! sink that keeps one row for each key would otherwise keep the deleted row.
 //!
 //! A removed tombstone leaves a gap in the offsets, so the leader is asked about removed tombstones
-//! only after a read with a gap. Tombstones whose records were gone when the sink began do not
-//! matter: it never got those rows. That no longer holds once partitions were added, since a
-//! tombstone deletes only within its own partition, and the key may have records in another.
+//! only after a read with a gap.
+//!
+//! A tombstone does not matter if compaction had deleted its key's earlier records before the sink
+//! began, because the sink never got that row. The exception is a topic that has gained partitions.
+//! Compaction applies a tombstone only within its own partition, so the sink may have read the
+//! key's earlier records from another partition.
 
 use super::partition_additions::PartitionAdditions;
 use super::reader::Offsets;
@@ -46,9 +49,9 @@ pub(super) fn with_gaps(
     before.iter().filter(has_gap).map(|(topic_partition, _)| topic_partition.clone()).collect()
 }
 
-/// Asks the leaders up to which offset compaction has applied the tombstones of these partitions,
-/// by deleting their keys' earlier records, and up to which it has removed the tombstones
-/// themselves. Kafka, and Purlin before 0.1.4, report nothing.
+/// Asks the leaders for two offsets of each partition. Below `applied_below`, compaction has
+/// deleted the earlier records of every tombstone's key. Below `removed_below`, it may have removed
+/// the tombstones themselves. Kafka, and Purlin before 0.1.4, report nothing.
 pub(super) async fn query(
     cluster: &Cluster,
     topic_partitions: &[TopicPartition],
@@ -97,8 +100,8 @@ async fn query_once(
     Ok(reports)
 }
 
-/// The offset below which a sink that begins at `starts` in all partitions needs no tombstone of
-/// the partition `index`.
+/// Returns the offset in the partition `index` below which a sink needs no tombstone. `starts` has
+/// the offset at which that sink begins to read each of the topic's partitions.
 pub(super) fn unneeded_below(
     reported: Tombstones,
     partition_additions: &PartitionAdditions,
@@ -106,7 +109,9 @@ pub(super) fn unneeded_below(
     index: usize,
 ) -> Offset {
     // Each addition has the partitions' end offsets at a time when partitions were added. This
-    // finds the first addition that the sink begins to read before.
+    // finds the oldest addition for which the sink still reads records from before it. A tombstone
+    // written after that addition may be in another partition than its key's records, so the sink
+    // needs it.
     let reads_before =
         |ends: &&Vec<Offset>| ends.iter().zip(starts).any(|(end, start)| start < end);
     match partition_additions.additions().iter().find(reads_before) {

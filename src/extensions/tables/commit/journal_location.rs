@@ -3,13 +3,15 @@
 //!
 //! Polars reads every non-empty file below a folder as data, and would fail on a journal there. So
 //! a new journal is beside the folder, in `_FOLDER.purlin/PIPELINE`, which readers of the parent
-//! directory skip because its name starts with an underscore. Release 0.1.3 kept it in
-//! `FOLDER/_purlin/PIPELINE`, where it also goes if the other location cannot be used.
+//! directory skip because its name starts with an underscore. Release 0.1.3 kept the journal inside
+//! the folder, in `FOLDER/_purlin/PIPELINE`. A new journal also goes there if the location beside
+//! the folder cannot be used.
 //!
-//! The pipeline process that creates `v1.json` inside the folder decides the location. If that file
-//! is empty, it is a *marker*, and the journal is beside the folder. The marker is created after
-//! that journal, and is deleted with the folder. Release 0.1.3 fails on a marker, which keeps it
-//! from starting a new journal and writing every row again.
+//! The file `FOLDER/_purlin/PIPELINE/v1.json` tells which location is in use, so the pipeline
+//! process that creates that file decides. If the file is empty, it is a *marker*, and the journal
+//! is beside the folder. The marker is created after that journal, and is deleted with the folder.
+//! Release 0.1.3 fails when it reads a marker. Without the marker, that release would start a new
+//! journal and write every row again.
 
 use super::WriterInstance;
 use crate::store::{Store, is_bucket};

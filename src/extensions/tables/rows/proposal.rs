@@ -26,9 +26,9 @@ enum SampledType {
     Object(Vec<(String, SampledType)>),
 }
 
-/// A line of TOML with which every object of the sample converts. It omits members that are always
-/// null, or of several kinds, so those go to `_rest`, the column for members that have no column of
-/// their own. `None` if no member is left.
+/// Returns a TOML line that sets `columns`, with types that fit every object of the sample. A JSON
+/// member gets no column if it is always null, or if its values are of several kinds. The sink
+/// stores such members in the catch-all column `_rest`. Returns `None` if no member gets a column.
 ///
 /// `is_text` means that the rows have only strings, as those from CSV do, so a quoted value may
 /// still be a number or a boolean.

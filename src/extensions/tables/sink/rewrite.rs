@@ -49,7 +49,8 @@ pub(super) async fn table(
         (request.progress)(&summary);
     }
     // A file's name says which pipeline's rows it has, and new files get this pipeline's names. So
-    // only the files that this pipeline wrote are rewritten. Only their names yield a `label`.
+    // only the files that this pipeline wrote are rewritten. `label` returns `None` for any other
+    // file.
     let inventory = FileInventory::of(&table);
     let items = inventory.data.iter().filter(|item| outdated.contains(&item.file.path));
     let items =

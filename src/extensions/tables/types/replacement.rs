@@ -7,8 +7,8 @@ use purlin_base::ordered::SortDyn as _;
 
 impl Schema {
     /// This schema without the columns that the source has removed (`gone`), and without those that
-    /// cannot be widened to their new type in `wanted`. Schema evolution adds the latter again,
-    /// under new ids.
+    /// cannot be widened to their new type in `wanted`. Schema evolution then adds the retyped
+    /// columns again, with their new types and under new field ids.
     pub(crate) fn without_replaced_columns(&self, wanted: &WantedColumns, gone: &[&str]) -> Self {
         let is_kept =
             |field: &Field| match wanted.fields().iter().find(|new| new.name == field.name) {

@@ -1,8 +1,8 @@
 //! Lets `purlin dev` end when the test runner that started it as a fixture ends, even if that
 //! runner is killed.
 //!
-//! A parent process counts as a fixture if it reads the output of `dev` itself. A script that
-//! starts `dev` to leave it running redirects or pipes the output instead, or uses `nohup`.
+//! `dev` counts as a fixture if its parent process reads its standard output directly. A script
+//! that starts `dev` to leave it running redirects or pipes the output instead, or uses `nohup`.
 
 use purlin_base::env::process::reading_parent;
 use rustix::process::{Pid, getppid};

@@ -1,7 +1,10 @@
 //! `purlin node separate` and `purlin node confirm-move`, for a data directory that was copied.
-//! `separate` makes the copy part of a new cluster, and `confirm-move` lets it replace its
-//! original. A node that has found that its directory may be a copy is "barred" from starting at a
-//! new address, and `confirm-move` lifts that bar.
+//! `separate` makes the copy part of a new cluster, and `confirm-move` lets the copy replace its
+//! original.
+//!
+//! A node that starts at a new address, and finds another live process with its node id, is
+//! probably a copy. It is then *barred*: it refuses to start at a new address until `confirm-move`
+//! lifts the bar.
 
 use super::recover::{ClusterMove, DRY_RUN, Outcome, address, or_none, partition_table};
 use purlin_base::types::NodeId;

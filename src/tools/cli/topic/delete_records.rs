@@ -87,8 +87,8 @@ pub(super) async fn run(args: DeleteRecordsArgs) -> Result<(), Failure> {
         let outcomes = if args.dry_run {
             offsets.into_iter().map(|(partition, offset)| (partition, Ok(offset))).collect_tree()
         } else {
-            // "Unsaved" records are those that the storage bucket lacks, so that their deletion
-            // cannot be undone.
+            // "Unsaved" records are those that the storage bucket lacks. Deleting them cannot be
+            // undone, so with `keeps_unsaved` the broker refuses to.
             let delete = async |keeps_unsaved| {
                 admin.deletions().delete_saved_records(&topic, &offsets, keeps_unsaved).await
             };

@@ -87,8 +87,8 @@ pub(super) fn check_final_read(records: &Records, last: &Op, results: &mut Check
     }
 }
 
-/// Returns the highest rank that was read of each key, and the entry that read it. A value with
-/// several offsets counts at the first.
+/// Returns the highest rank that was read of each key, and the entry that read it. A value that was
+/// seen at several offsets counts at the lowest of them.
 fn read_bounds(records: &Records) -> BTreeMap<Key, (usize, u64)> {
     let mut bounds: BTreeMap<Key, (usize, u64)> = BTreeMap::new();
     for ((key, value), reader) in &records.readers {
@@ -103,8 +103,8 @@ fn read_bounds(records: &Records) -> BTreeMap<Key, (usize, u64)> {
     bounds
 }
 
-/// Returns the first entry of each transaction that took effect, because one of its records was
-/// read.
+/// Returns the transactions that are known to have committed, because one of their records was
+/// read. Each is identified by the index of the entry that invoked it.
 fn visible_transactions(records: &Records) -> BTreeSet<u64> {
     let sent = records.sent.iter();
     sent.filter(|(record, sent)| sent.is_atomic && records.readers.contains_key(record))

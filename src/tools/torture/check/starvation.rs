@@ -1,6 +1,6 @@
-//! Decides whether a deadline in a torture run was missed because the machine was starved of CPU.
-//! Such a miss proves nothing about the cluster, so it becomes a caveat, which makes the run
-//! inconclusive, instead of a finding, which fails it.
+//! Decides whether a deadline in a torture run was missed because the machine was starved of CPU. A
+//! missed deadline is normally a *finding*, which fails the run. A miss under starvation proves
+//! nothing about the cluster, so it becomes a *caveat*, which only makes the run inconclusive.
 //!
 //! The evidence comes from the *probe* in `cpu_probe`, which regularly does a little work and
 //! records in the run's history how long it waited for a CPU. A missed deadline becomes a caveat

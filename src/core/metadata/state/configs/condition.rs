@@ -1,7 +1,7 @@
 //! The condition of each node's storage, as that node publishes it in one of its broker configs.
 //!
-//! A node with slow or failed storage leads, and gets new replicas, only where no other node can. A
-//! slow node also stays out of the ISRs that do not need it.
+//! A node with slow or failed storage is chosen as a leader, or for a new replica, only if no other
+//! node can be. A slow node also stays out of the ISRs that do not need it.
 
 use super::ConfigResource;
 use crate::state::State;

@@ -1,5 +1,6 @@
-//! What one process knows about the history of its replica, which the log cannot show. The replica
-//! reports it as a `Trust` when the controller compares logs to elect a leader.
+//! What one process knows about the history of its replica. The log cannot show that history: an
+//! old copy of the log that was restored looks as intact as the current one. The replica reports it
+//! as a `Trust` when the controller compares logs to elect a leader.
 //!
 //! Invariant: only membership in the ISR makes an unverified replica trusted again.
 
@@ -10,7 +11,8 @@ use purlin_base::types::mutant::Mutant;
 /// for or against it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Provenance {
-    /// What a loss, a clean stop or ISR membership has shown, if any of them was noted.
+    /// The trust that `note_loss`, `note_clean_stop` or `note_in_sync` has set. It takes precedence
+    /// over `is_suspect`.
     established_trust: Option<Trust>,
     /// Whether the log's tail was discarded at start-up, and the replica has not been in sync
     /// since.

@@ -2,8 +2,8 @@
 //! lock. Such a key identifies an HTTP write, so that its retry is recognised. It is stored as a
 //! producer id that is derived from the key and the topic.
 //!
-//! The index's answers are only hints: a follower's batch may never be committed, and only a part
-//! of each id is kept.
+//! The index's answers are only hints: a follower's batch may never be committed, and the index
+//! keeps only the low bits of each producer id, so different keys can collide.
 
 use super::Keys;
 use purlin_base::env::sync::Mutex;

@@ -1,8 +1,8 @@
 //! Handles the encoding and line ends of text that `purlin produce` reads, and warns of likely
 //! mistakes in it.
 //!
-//! Only lines that have a key delimiter (`-K`) or hold JSON count as text, and lose their byte
-//! order mark. Other input is sent byte for byte.
+//! Input counts as text only if it is split at a key delimiter (`-K`), holds JSON, or has values
+//! that are to be encoded. Text loses its byte order mark. Other input is sent byte for byte.
 
 use super::RecordSettings;
 use crate::framing::Framing;

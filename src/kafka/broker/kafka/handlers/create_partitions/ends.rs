@@ -1,7 +1,9 @@
 //! Records where a topic's partitions end, before partitions are added (`types::former_ends`).
 //!
 //! Adding partitions changes the partition of a key. A reader that needs each key's records in
-//! order, such as a pipeline's sink, therefore first reads the old partitions up to these *ends*.
+//! order, such as a pipeline's sink, therefore reads all records from before the addition first.
+//! The *ends* tell it how far those records go: they are the high watermarks of the old partitions
+//! just before the addition.
 //!
 //! The ends are stored in a topic config before the addition, so whoever sees the new partitions
 //! can read them. If the addition then fails, readers ignore those ends, and the next addition
