@@ -101,8 +101,8 @@ pub async fn describe(cluster: &Arc<Cluster>, name: &str) -> Result<Option<Descr
 
 async fn summarize(cluster: &Arc<Cluster>, name: String, stored: Stored) -> Description {
     let mut statuses: Vec<Status> = stored.statuses.into_values().collect();
-    // A fenced instance may report later than its successor, but the successor's status is the
-    // pipeline's.
+    // The first status stands for the whole pipeline. Fenced instances are sorted last, because one
+    // may report later than the instance that replaced it.
     statuses.sort_dyn_by_key(|status| (status.is_fenced(), std::cmp::Reverse(status.updated_ms)));
     let stale_ms = SystemClock.now().0 - limits::STATUS_STALE_MS;
     for status in &mut statuses {

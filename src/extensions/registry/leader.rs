@@ -1,8 +1,8 @@
 //! Runs a schema registry request on the registry's leader, and delays the response until the state
 //! that it read is committed.
 //!
-//! `View::confirm` does that waiting. A `View` gives access to the registry's state. If the
-//! argument of `confirm` is `true`, it also fails if another node may lead by now.
+//! A `View` gives access to the registry's state, and `View::confirm` waits for the commit.
+//! `confirm(true)` also checks the leadership: it fails if another node may lead by now.
 
 use crate::body::response_too_large;
 use crate::call::{Call, ForwardResponse};
@@ -28,8 +28,9 @@ pub(super) async fn execute(
         }
         Call::Lookup(lookup) => {
             let response = view.read(|store| find(store, lookup));
-            // A response that may reject a record needs the check of leadership, because a newer
-            // leader may have registered the schema.
+            // Brokers look up schemas to validate produced records. If the response could make a
+            // broker reject a record, the leadership is checked, because a newer leader may have
+            // registered the schema.
             let is_hit = response.as_ref().is_ok_and(|response| lookup.is_settled_by(response));
             view.confirm(!is_hit).await?;
             return response.map(ForwardResponse::Found);

@@ -3,9 +3,10 @@
 //! restored from the bucket alone.
 //!
 //! A head is named by its manifest's *generation*, which rises with each manifest. So a head that a
-//! deposed leader writes late cannot hide a newer one. A *retired* head is the last one before
-//! records were dropped. It is kept for the grace period in which those records can still be
-//! restored. A `Home` says where a topic's objects are in the bucket.
+//! deposed leader writes late cannot hide a newer one. When records are dropped from a manifest,
+//! the last head that still leads to them is kept as a *retired* head. It stays for a grace period,
+//! during which those records can still be restored. A `Home` says where a topic's objects are in
+//! the bucket.
 
 use super::format::{self, head_id};
 use super::{Error, Home, Store};

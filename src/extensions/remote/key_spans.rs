@@ -2,7 +2,8 @@
 //! `Idempotency-Key`, and how old those keys are. A restore from tiered storage then downloads only
 //! the ranges with keys that have not expired.
 //!
-//! Invariant: each key lies in a span whose `newest` is not before the time of the key.
+//! Invariant: each batch with a key lies in a *span* (a range of offsets) whose `newest` time is at
+//! or after the time at which that key was written.
 
 use purlin_base::types::{Offset, TimestampMs};
 use serde::{Deserialize, Serialize};
@@ -26,7 +27,8 @@ impl KeySpan {
     }
 }
 
-/// A partition's spans in ascending order of offset. Older spans cover more time.
+/// A partition's spans in ascending order of offset. Old spans are merged more readily than recent
+/// ones, so they tend to cover more time.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct KeySpans(Vec<KeySpan>);
 

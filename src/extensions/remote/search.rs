@@ -22,7 +22,8 @@ impl Source {
         self.best(target, offsets, |_, offset| (TimestampMs::NONE, Reverse(offset))).await
     }
 
-    /// The first record among `offsets` with their largest timestamp, if that is at least `min_timestamp`.
+    /// The record with the largest timestamp among `offsets`, if that timestamp is at least
+    /// `min_timestamp`. A tie goes to the lowest offset.
     pub async fn newest(
         &self,
         min_timestamp: TimestampMs,
@@ -31,9 +32,9 @@ impl Source {
         self.best(min_timestamp, offsets, |timestamp, offset| (timestamp, Reverse(offset))).await
     }
 
-    /// Finds the record with the highest `rank` among those at or after `min_timestamp`. An entry
-    /// or batch is skipped if its largest timestamp and first offset do not outrank the best record
-    /// so far, because none of its records can rank higher than that pair.
+    /// Finds the record with the highest `rank` among those at or after `min_timestamp`. No record
+    /// of an entry or batch can rank higher than the pair of its largest timestamp and its first
+    /// offset. So the entry or batch is skipped unless that pair outranks the best record so far.
     async fn best(
         &self,
         min_timestamp: TimestampMs,

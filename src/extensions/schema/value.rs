@@ -38,7 +38,8 @@ pub struct Encoded {
 }
 
 impl Json {
-    /// Appends a number that readers of JSON would round or refuse, as a string.
+    /// Appends a number as a JSON string. This is for numbers that JSON readers would otherwise
+    /// round or refuse.
     pub(super) fn push_quoted_number(&mut self, number: impl Display) {
         self.numbers.push(self.text.len() as u32);
         _ = write!(self.text, "\"{number}\"");

@@ -139,8 +139,9 @@ impl ManifestDraft<'_> {
         Ok(())
     }
 
-    /// Drops expired blocks. If the first entry is still an index page afterwards, a later change
-    /// has to continue.
+    /// Drops the expired blocks at the start of the manifest. It opens at most `ROUND_PAGES_MAX`
+    /// index pages to find them. If the first entry is still an index page afterwards, a later
+    /// change has to continue the expiry.
     pub(super) async fn expire(&mut self, expiry: &ExpiryPolicy) -> Result<(), Error> {
         let mut pages = 0;
         while let Some(first) = self.manifest.entries().first() {
@@ -154,8 +155,8 @@ impl ManifestDraft<'_> {
                 pages += 1;
                 match self.unfold(0).await {
                     // A lost page whose records are all deleted is dropped, so that it does not
-                    // block DeleteRecords. The periodic sweep for unlisted objects removes its
-                    // objects.
+                    // block DeleteRecords. The page's blocks are left to the periodic sweep, which
+                    // removes the objects that no manifest lists.
                     Err(Error::Remote(error)) if is_deleted && error.is_loss() => {
                         self.manifest.pop_front();
                     }

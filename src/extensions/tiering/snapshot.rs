@@ -5,7 +5,9 @@
 //! marker. A *manifest* lists a snapshot's objects. The log's *horizon* is the offset below which
 //! compaction may have removed tombstones and markers.
 //!
-//! Invariant: a snapshot that has a record also has the tombstone or marker that follows it.
+//! Invariant: if a snapshot has a record, it also has any tombstone or marker for that record
+//! within the snapshot's offsets. A restore could otherwise bring back a deleted value, or leave a
+//! transaction open.
 
 use super::Error;
 use super::change::PartitionTier;
@@ -20,15 +22,15 @@ use std::ops::Range;
 
 /// A snapshot is replaced after it has been extended this many times.
 const SNAPSHOT_GENERATIONS_MAX: u64 = 1_024;
-/// A snapshot that holds more than its log is replaced at this age, so that deleted values leave
-/// the bucket.
+/// A snapshot is replaced at this age if it still has records that the log has dropped, so that
+/// deleted values leave the bucket.
 const SNAPSHOT_AGE_MS_MAX: i64 = 86_400_000;
 
 /// A snapshot that was just taken or extended.
 #[derive(Clone, Copy)]
 pub(super) struct NewSnapshot {
     pub(super) snapshot: Snapshot,
-    /// Whether compaction had removed some of the records that were to be added.
+    /// Whether compaction had left gaps in the offsets that were just uploaded.
     pub(super) has_gaps: bool,
 }
 

@@ -9,7 +9,8 @@ use tokio::net::{TcpListener, TcpSocket, lookup_host};
 /// The most connections that may wait to be accepted on a reservable or reserved port.
 const BACKLOG: u32 = 1024;
 
-/// Whether another process may reserve the node's ports across its restarts, by `SO_REUSEPORT`.
+/// Whether another process may bind the node's ports too, by `SO_REUSEPORT`. That process then
+/// *reserves* them: no unrelated program can take the ports while the node restarts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Ports {
     /// No other process can bind the ports.

@@ -25,7 +25,8 @@ pub(crate) struct Peer {
     pub(crate) rpc: String,
 }
 
-/// A term and a node, ordered in that way. A term can have several leaders, one after the other.
+/// Identifies a leader, and is ordered by term and then by node id. Unlike in standard Raft, a
+/// candidate with a higher node id can therefore replace a leader within the same term.
 pub(crate) type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
 pub(crate) type Entry = openraft::Entry<LeaderId, openraft::EntryPayload<Proposal, Members>>;
 pub(crate) type LogId = openraft::LogId<LeaderId>;
@@ -43,7 +44,8 @@ pub(crate) type Vote = openraft::Vote<LeaderId>;
 pub(crate) const NO_VOTE: Vote =
     Vote { leader_id: LeaderId { term: 0, node_id: 0 }, committed: false };
 
-/// What a snapshot covers, as it is stored and sent. openraft's own type would write an empty id.
+/// What a snapshot covers, as it is stored and sent. openraft's own type is not used for that,
+/// because it would write an empty `snapshot_id`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SnapshotMeta {
     pub(crate) last_log_id: Option<LogId>,

@@ -52,7 +52,8 @@ impl Deletions {
 }
 
 /// Records the deletions of one command, and forgets the oldest ids beyond the limit. It records
-/// nothing under the old rule `DeletionsUnlisted`, from before these ids were kept.
+/// nothing while `OldRule::DeletionsUnlisted` applies, which reproduces the behaviour of versions
+/// that did not keep these ids.
 pub(super) fn note(state: &mut State, ids: &[TopicId]) {
     if ids.is_empty() || state.old_rules().has(OldRule::DeletionsUnlisted) {
         return;

@@ -1,5 +1,6 @@
 //! One-shot watches for consumer fetches. A fetch session keeps its watches between requests. Each
-//! fires only once, so an abandoned session costs a partition a single callback.
+//! watch fires only once, so a session that its client has abandoned costs the partition just one
+//! more callback.
 
 use crate::limits::WATCHERS_PER_PARTITION_MAX;
 use purlin_base::env::sync::Mutex;

@@ -10,8 +10,8 @@
 use purlin_base::types::Offset;
 use purlin_base::types::mutant::Mutant;
 
-/// A follower keeps up if the records committed since the last tick are at least this many times
-/// those that it lacks.
+/// A follower *keeps up* if its distance from the high watermark is at most the high watermark's
+/// advance since the last tick, divided by this factor.
 const KEEP_UP_FACTOR: i64 = 10;
 /// The most ticks between two waits for a follower that keeps up. The interval doubles up to this
 /// while the follower does not join, as when the controller refuses to add it.
@@ -22,8 +22,8 @@ const TICKS_BETWEEN_WAITS_MAX: u32 = 64;
 pub(super) struct CatchUp {
     /// The high watermark at the last tick, if the follower was below it.
     before: Option<Offset>,
-    /// The number of ticks at which the follower kept up, which decides at which ticks the leader
-    /// waits for it.
+    /// The number of ticks at which the follower kept up. The leader waits for the follower when
+    /// this count reaches a power of two, or a multiple of `TICKS_BETWEEN_WAITS_MAX`.
     ticks_kept_up: u32,
     /// Whether the high watermark waits for this follower until the next tick.
     is_awaited: bool,

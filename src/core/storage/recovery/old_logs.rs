@@ -1,5 +1,5 @@
 //! Handles logs that an older Purlin release wrote, and that therefore lack files of newer versions
-//! of the data directory. The oldest of them get a marker file, the mark.
+//! of the data directory. Logs from below version 3 get an empty marker file, the *mark*.
 //!
 //! Such a log is first opened after its directory has the new version, perhaps long after, and
 //! perhaps as a crash left it. Most missing files only make recovery slower, or leave it with less
@@ -11,15 +11,24 @@
 //! | 4 | row in `high-watermarks` | readers see its newest records only once it has a leader |
 //! | 7 | `recovery-checkpoint`, write-ahead log | recovery reads whole segments |
 //! | 8 | `txnindex-checksums`, unless it has aborts | its transaction indexes are rebuilt once |
-//! | 9 | rows in `epoch-starts` or `.gapindex` | its batches confirm each other |
-//! | 9 | record of tails that earlier starts discarded | elections weigh only the later ones |
-//! | 10 | row in `clean-stop` | its first election waits as after a crash |
+//! | 9 | rows in `epoch-starts` or `.gapindex` | recovery checks a batch less strictly (a) |
+//! | 9 | `discarded-tails` | elections may trust a shortened log (b) |
+//! | 10 | row in `clean-stop` | a clean stop is treated like a crash (c) |
 //!
-//! A missing entry in `durable-offsets`, which records where each log starts and how far it was
-//! flushed, would cause wrong decisions if the log were not marked. A first segment that retention
+//! (a) A batch's checksum omits its base offset and leader epoch. Without these rows, recovery can
+//! check the two only against the neighbouring batches.
+//!
+//! (b) When recovery discards the invalid tail of a log, elections treat that replica as suspect. A
+//! tail that was discarded before the upgrade left no record, so it has no such effect.
+//!
+//! (c) In the first election after the upgrade, the controller compares the replica's log with that
+//! of a second replica before it elects either.
+//!
+//! `durable-offsets` records where each log starts and how far it was flushed. The mark tells the
+//! node that the log never had an entry there. Without the mark, a first segment that retention
 //! deleted after the last checkpoint would look lost, and a directory without a topic id would look
-//! like another topic's. The metadata of that time has no record of elections that lost records,
-//! either.
+//! like another topic's. The metadata of those versions also has no record of elections that lost
+//! records.
 //!
 //! Invariant: a log from below version 3 gets the mark before its data directory is upgraded, and
 //! keeps it until its entry in `durable-offsets` is durable. The mark lies in the log's directory,

@@ -18,7 +18,8 @@ pub(crate) struct ObservedTimes {
 }
 
 impl ObservedTimes {
-    /// When the process started. No segment can have been created or loaded by it earlier.
+    /// When the process started. This is a lower bound for the time at which the process created or
+    /// loaded any segment.
     pub(crate) fn process_start(&self, clock: &dyn Clock) -> TimestampMs {
         let start = || TimestampMs(clock.now().0.saturating_sub(clock.monotonic_ms()));
         if clock.is_trusted() {
@@ -28,11 +29,13 @@ impl ObservedTimes {
         }
     }
 
-    /// An upper bound for the time at which a segment was last appended to. `stamp` is its largest
-    /// timestamp, and `later` spans from its end to the high watermark. A `stamp` after `now` would
-    /// delay retention. In that case the segment's age counts from when this method first saw the
-    /// segment below the high watermark. That age is measured with `elapsed_ms`, and so does not
-    /// depend on any node's wall clock.
+    /// An upper bound for the time at which a segment was last appended to. `stamp` is the
+    /// segment's largest timestamp, and `later` spans from the segment's end to the high watermark.
+    ///
+    /// The result is normally `stamp`. But a `stamp` after `now` would delay retention, so in that
+    /// case the segment's age counts from when this method first saw the segment below the high
+    /// watermark. That age is measured with `elapsed_ms`, and so does not depend on any node's wall
+    /// clock.
     pub(crate) fn appended(
         &self,
         clock: &dyn Clock,

@@ -1,5 +1,5 @@
-//! Finds what a restore with `--at` lacks although no offset shows it: whole topics, and the last
-//! records of deleted topics.
+//! Finds data that a restore with `--at` would silently lack: whole topics, and the last records of
+//! deleted topics. Neither loss shows as a gap in the restored offsets.
 //!
 //! The *catalog* is the description of the cluster in its bucket. It has a *receipt* for each
 //! recently deleted topic, which says whether the topic's last records were uploaded.
@@ -34,7 +34,8 @@ fn recent_catalog<'a>(restore: &TimeRestore<'a>) -> Option<&'a Catalog> {
         .filter(|catalog| catalog.point.as_ref().is_some_and(|point| point.cut_ms.is_some()))
 }
 
-/// Why the topic may have had later records than the bucket shows, if it is deleted.
+/// If the topic is deleted and its last records may be missing from the bucket, returns the cause
+/// to report.
 pub(super) fn unsaved_tail_cause(
     restore: &TimeRestore<'_>,
     id: TopicId,
@@ -61,8 +62,9 @@ pub(super) fn unsaved_tail_cause(
     // outlast its receipt, or it may never have got a receipt.
     let states = restore.past.states(id);
     let last = states.iter().rfind(|state| state.topic.facts.is_some())?;
-    // Nothing is reported if the topic's history ends here, because it then belonged to another
-    // copy of the cluster and was never deleted.
+    // Nothing is reported if an old release wrote the last state, because such a release recorded
+    // no deletions. Nor is it if the state has `ends_history`: the topic then belonged to another
+    // copy of the cluster, and was never deleted.
     (!last.is_legacy && !last.ends_history).then(|| SKIPPED.to_owned())
 }
 

@@ -76,8 +76,9 @@ impl Records {
         }
         let bytes = bytes.min(RECORDS_BYTES_MAX) + count * RECORD_OVERHEAD_BYTES;
         if bytes > UNRESERVED_BYTES_MAX {
-            // The memory comes from the pool of responses. If it came from the pool of bodies, two
-            // requests that each hold a body could wait for each other.
+            // The memory comes from the pool for responses, not from the pool for request bodies.
+            // Otherwise two requests could each hold memory for their body, and deadlock while
+            // waiting for more from the same pool.
             self.reservation = RecordsReservation(Some(Arc::new(memory.for_records(bytes).await?)));
         }
         self.list.reserve_exact(count);

@@ -44,8 +44,9 @@ pub(super) struct Cursor {
     pub(super) covers_all_partitions: bool,
     /// The index of the position that is served first, so that partitions take turns.
     pub(super) turn: usize,
-    /// The start that the client asked for, from which pending positions are looked up. If any is
-    /// pending, this is never relative to the log's end, which moves.
+    /// The start that the client asked for, from which pending positions are looked up. While a
+    /// position is pending, this is the earliest offset, a fixed offset or a timestamp. A start
+    /// such as `latest` would give a different offset if it were looked up later.
     pub(super) start: Option<StartAt>,
     /// The positions, in ascending order of partition. There is at least one.
     pub(super) positions: Vec<Position>,

@@ -1,7 +1,8 @@
 //! The forms in which Kafka Connect writes rows and events, and the settings that turn them on.
 //!
-//! Ordinary rows can have the same members, so a sink does not guess whether a record has such a
-//! form. It stops at the first such record, until its settings say what the record means.
+//! These forms are recognised by JSON members, such as `schema` and `payload`, that an ordinary row
+//! can have too. So the sink does not guess. The pipeline stops at the first record with such
+//! members, unless the sink's settings say what they mean.
 
 use super::Object;
 use super::stand_in::{REMEDY, StandInSearch};

@@ -43,9 +43,9 @@ impl SchemaShard {
 
     /// Stores `entry` under `key`, or removes the key for `None`. Returns the record for the log.
     fn write(&mut self, key: &Key, entry: Option<Entry>) -> EncodedRecord {
-        // An entry keeps its serial, which is its position in exports of the registry. A
-        // hard-deleted schema that is stored again gets a new serial, so that an export in progress
-        // still lists it.
+        // A serial is an entry's position in exports of the registry, and an update normally keeps
+        // it. A hard-deleted schema that is stored again gets a new, highest serial, because an
+        // export in progress may already have passed its old one.
         let is_retired = |old: &StoredEntry| {
             matches!(old.entry, Entry::Schema(SchemaEntry { content: None, .. }))
         };

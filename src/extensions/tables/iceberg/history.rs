@@ -2,8 +2,9 @@
 //! the sink's maintenance of an Iceberg table: it expires snapshots, and deletes their files.
 //!
 //! The snapshots of other engines stay unless the user allows their expiry, by the setting
-//! `expire_history` or by giving the table a limit for its history. Until then, every later
-//! snapshot stays too, because time travel cannot cross a gap.
+//! `expire_history` or by giving the table a limit for its history. While such a snapshot stays,
+//! every later snapshot stays too, because a time-travel query cannot reach a snapshot across a gap
+//! in the history.
 
 use super::metadata::{Metadata, Snapshot, Update};
 use super::references::References;
@@ -14,8 +15,8 @@ use crate::store::is_below;
 use purlin_base::ordered::SortDyn as _;
 use purlin_pipelines::Error;
 
-/// The longest time between two snapshots that is taken as real. A longer one may be a jump of the
-/// clock. Quiet weekends and daily runs stay below it.
+/// The longest pause between two snapshots that is trusted. A longer pause may only mean that the
+/// clock has jumped ahead. Quiet weekends and daily runs stay below it.
 const USUAL_PAUSE_MS_MAX: i64 = 7 * DAY_MS;
 
 /// What upkeep may delete from one version of a table.
@@ -63,9 +64,10 @@ impl HistoryOwnership {
         snapshots.filter(|snapshot| !self.is_written_by_pipeline(&snapshot.manifest_list))
     }
 
-    /// The time from which the ages of snapshots are measured. A long pause between snapshots may
-    /// be a clock that has jumped ahead, so it is subtracted until the snapshot after it has
-    /// reached the age limit.
+    /// The time that expiry uses as the present, normally `now_ms`. A long pause between two
+    /// snapshots may mean that the clock has jumped ahead, which would expire all earlier snapshots
+    /// at once. So the pause is subtracted from `now_ms` for as long as the snapshot after the
+    /// pause is within the age limit.
     pub(super) fn expiry_reference_ms(&self, metadata: &Metadata, now_ms: i64) -> i64 {
         let recent_from = now_ms.saturating_sub(retention::age_ms(metadata));
         let mut snapshots = metadata.snapshots().to_vec();

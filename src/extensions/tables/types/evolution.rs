@@ -1,6 +1,6 @@
-//! Evolves the schema of a table that a pipeline writes. That schema is the union of all the record
-//! schemas that were written to it, whose fields are matched by name. The *wanted* columns are
-//! those that one record schema and the setting `columns` call for.
+//! Evolves the schema of a table that a pipeline writes. The table's schema is the union of the
+//! schemas of all records that were written to the table. Fields are matched by name. The *wanted*
+//! columns are those that one record schema and the setting `columns` call for.
 //!
 //! Fields are only added or widened, so the order in which versions arrive changes no type. A field
 //! that another engine (a program such as Spark that also writes the table) has renamed is matched
@@ -20,8 +20,9 @@ impl Schema {
         Self { fields, ..Self::default() }
     }
 
-    /// The schema that also holds `wanted`, or `None` if this one does. New fields get ids above
-    /// `last_column_id`. The result still has this schema's id.
+    /// Returns this schema with the fields added or widened that `wanted` needs, or `None` if no
+    /// change is needed. New fields get ids above `last_column_id`. The result still has this
+    /// schema's id.
     pub(crate) fn evolved(
         &self,
         wanted: &WantedColumns,
@@ -59,9 +60,10 @@ impl Schema {
     }
 
     /// Records the former names of renamed fields, from the table's schemas in `history`, oldest
-    /// first. If several fields have had a name, it belongs to the last of them. If that field no
-    /// longer exists, the name is recorded as dropped by another engine, unless the field's id is
-    /// among `pipeline_dropped_ids`, those that a pipeline has dropped itself.
+    /// first. If several fields have had a name, the name belongs to the field that had it most
+    /// recently. If another engine has dropped that field, the name is recorded as dropped, so that
+    /// evolution does not add it again. `pipeline_dropped_ids` lists the fields that a pipeline has
+    /// dropped itself, whose names are not recorded as dropped.
     pub(crate) fn with_former_names(
         mut self,
         history: impl Iterator<Item = Self>,

@@ -1,6 +1,6 @@
 //! What a response costs in memory and CPU, and how that cost is bounded.
 //!
-//! Each row of the API table says which of two ways bounds its response:
+//! The table of Kafka APIs assigns each API one of two ways to bound the memory of its response:
 //!
 //! - `estimated`: the request only reads, and its response grows with the stored state. It waits
 //!   for the estimated memory, and is then built on a builder thread, not on the threads that serve

@@ -7,14 +7,16 @@ const WINDOW_MS: u64 = 5_000;
 /// The slow windows in a row after which the disk counts as slow. Several are needed, so that one
 /// burst has no effect.
 const WINDOWS_TO_SLOW: u32 = 4;
-/// The fast windows in a row after which a slow disk first counts as fast again.
+/// The fast windows in a row after which a slow disk counts as fast again, if it has not recovered
+/// before.
 const WINDOWS_TO_RECOVER: u32 = 4;
 
 /// Each relapse doubles the windows needed to recover, up to this many times, because a disk that
 /// is slow only under load seems to recover whenever the load is taken off it.
 const DOUBLINGS_MAX: u32 = 6;
 
-/// A sync counts as slow from `purlin.disk.timeout.ms` divided by this.
+/// A window is slow if its mean sync time reaches `purlin.disk.timeout.ms` divided by this. It is
+/// fast if the mean is below half of that limit.
 const TIMEOUT_DIVISOR: u64 = 6;
 
 /// The assessment of one disk as slow or fast, with the current window's measurements.

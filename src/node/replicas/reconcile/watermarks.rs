@@ -2,7 +2,9 @@
 //! so that a node that restarts alone knows which records are committed.
 //!
 //! The file is overwritten in place and never synced. Each row has its own checksum and is verified
-//! against the log, so a torn, outdated or missing row only hides the newest records.
+//! against the log, so a torn, outdated or missing row only makes the replica start with a lower
+//! high watermark. That hides the newest records from readers until the high watermark advances
+//! again.
 
 use super::{Fetchers, Reconciler};
 use bytes::{Buf as _, BufMut as _};

@@ -88,11 +88,12 @@ pub(super) fn check(ops: &[Op], records: &Records, results: &mut CheckResults) {
     check_log_against_time(records, results);
 }
 
-/// Checks that a record that is known to be stored precedes every record that is sent later.
+/// Checks that offsets agree with real time. Once a record has been acknowledged or read, every
+/// record that is sent to its partition afterwards must get a higher offset.
 fn check_log_against_time(records: &Records, results: &mut CheckResults) {
     for (key, versions) in &records.versions {
-        // Of the records at lower offsets, this is the one that was sent last: the entry that sent
-        // it, its offset and its value.
+        // `latest` is the most recently sent record among those at lower offsets. It holds the
+        // history index of the send's invocation, the offset and the value.
         let mut latest: Option<(u64, i64, u64)> = None;
         let at: Vec<_> = versions.at.keys().collect();
         for same_offset in at.chunk_by(|left, other| left.0 == other.0) {

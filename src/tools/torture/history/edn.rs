@@ -1,13 +1,15 @@
 //! Writes a torture run's history as EDN (Clojure's data notation), for Jepsen's own checker
 //! (`jepsen.tests.kafka/checker`).
 //!
-//! That checker knows `send`, `poll`, `txn`, `assign`, `subscribe`, `crash` and the nemesis. Other
-//! entries are left out, and the rest are renumbered. It allows one outcome for an operation, so
-//! each indeterminate record of a burst becomes an operation of a new process. The keys that a
-//! group member may have gained or lost are listed with its next poll, as `:rebalance-log`. A key
-//! is a partition. A burst is an operation that sends several records, and a record is
-//! indeterminate if its outcome is unknown. The nemesis is the process that injects faults, and a
-//! step is one send or poll within an operation.
+//! A *key* is a partition. A *step* is one send or poll within an operation, and a *burst* is an
+//! operation that sends several records. A record is *indeterminate* if its outcome is unknown. The
+//! *nemesis* is the process that injects faults.
+//!
+//! Jepsen's checker knows `send`, `poll`, `txn`, `assign`, `subscribe`, `crash` and the nemesis.
+//! Other entries are left out, and the rest are renumbered. The checker allows only one outcome for
+//! an operation, so each indeterminate record of a burst becomes an operation of a new process. The
+//! keys that a group member may have gained or lost are listed with its next poll, as
+//! `:rebalance-log`.
 
 use super::{Action, Assign, Key, Kind, Op, Process, Step};
 use purlin_base::ordered::CollectTree as _;

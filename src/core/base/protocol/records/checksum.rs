@@ -1,7 +1,7 @@
 //! Computes a record batch's CRC-32C, with whichever of two libraries is faster for its size.
 
-/// The size from which `crc-fast` is used. It takes a fifth longer than `crc32c` at 1 KiB, and two
-/// fifths less from 8 KiB on.
+/// The size from which `crc-fast` is used. It takes 20% more time than `crc32c` at 1 KiB, and 40%
+/// less time from 8 KiB on.
 const LARGE_BYTES: usize = 2048;
 
 /// The CRC-32C of `covered`, which is the part of a batch that its checksum protects.

@@ -35,7 +35,8 @@ pub(super) enum Producer {
     Other,
     /// The record looks like one of Debezium's.
     Debezium,
-    /// The user says that it has Debezium's default encodings, for columns like the target's.
+    /// The user has set `debezium_types`: the record has Debezium's default encodings, and the
+    /// source columns have the same types as the target's.
     DeclaredDebezium,
 }
 
@@ -126,10 +127,10 @@ impl Producer {
             _ if INFINITIES.contains(&number) => {
                 Some(if number > 0 { "infinity" } else { "-infinity" }.to_owned())
             }
-            // A number is refused if it may be milliseconds, and not microseconds. Read as
-            // microseconds, milliseconds up to the year 9999 give a time before 1978. Real times
-            // before 1978 are whole seconds, so a whole number of seconds is refused only below
-            // `USUAL_MILLIS`.
+            // The column's type implies microseconds, but the source may have sent milliseconds.
+            // Any count of milliseconds up to the year 9999 would be misread as a time before 1978,
+            // so a number in that range is refused. Genuine times that old are assumed to be whole
+            // seconds, so a multiple of 1,000,000 is refused only below `USUAL_MILLIS`.
             _ if may_be_millis(if number % 1_000_000 == 0 { USUAL_MILLIS } else { MILLIS_MAX }) => {
                 return Err(unclear());
             }
@@ -167,8 +168,9 @@ impl Producer {
                 Ok(Some(scaled(digits, scale)))
             }
             // Text that may be base64 is refused, because it cannot be decoded safely. A string of
-            // only digits is valid base64 too. It passes as a number unless Debezium's types were
-            // declared, or the column has a scale, in which case real text would have a point.
+            // only digits can be either a number or base64. It passes as a number unless
+            // `debezium_types` is set or the column has a positive scale. With such a scale, a
+            // number in text would have a decimal point.
             (Some(_), scale)
                 if text != "Infinity"
                     && (self == Self::DeclaredDebezium

@@ -16,8 +16,8 @@ pub(super) const NO_LIMIT: Offset = Offset(i64::MAX);
 
 /// The gates, by the waiting partition and the awaited partition. Each entry of the inner map is a
 /// *step*: an offset in the waiting partition, and the position that the awaited partition must
-/// reach before that offset is read. Both rise from step to step, since a step that an earlier one
-/// implies is left out.
+/// reach before that offset is read. Both numbers rise from step to step. A step that needs no
+/// higher position than a step at a lower offset would be redundant, and is left out.
 #[derive(Debug, Default)]
 pub(super) struct Gates(BTreeMap<(usize, usize), BTreeMap<Offset, Offset>>);
 

@@ -51,8 +51,9 @@ pub(super) fn anyone<R: Request>(_: &Call, _: &mut R) -> AuthDecision<R::Respons
     AuthDecision::Allow
 }
 
-/// The rule for an API that lists topics, and whose handler checks Describe on each topic itself,
-/// because the result affects paging or automatic creation. It allows every request.
+/// Allows every request of an API that lists topics. The handler checks Describe on each topic
+/// itself, because a denial affects how it pages the response, or whether it creates a topic
+/// automatically.
 pub(super) fn per_topic_in_handler<R: Request>(_: &Call, _: &mut R) -> AuthDecision<R::Response> {
     AuthDecision::Allow
 }

@@ -14,7 +14,7 @@ pub struct Moves(BTreeMap<String, BTreeMap<i32, Moving>>);
 /// How a partition is replicated. A replica that is being added counts once its move is complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Replication {
-    /// The number of replicas before the move, if one is in progress.
+    /// The number of replicas. During a move, it is the number from before the move.
     pub replicas: usize,
     /// The most in-sync replicas that a write can need: the number of replicas before or after the
     /// move, whichever is smaller.

@@ -29,8 +29,8 @@ impl ClassicGroup {
             return Err(ErrorCode::IllegalGeneration);
         }
         // During a rebalance the protocol is not checked, because a new one is about to be chosen.
-        // The member may have joined while this was a KIP-848 consumer group, where each member has
-        // its own protocol.
+        // The member's protocol may rightly differ from the group's: it may have joined while this
+        // was a KIP-848 consumer group, where each member has its own protocol.
         if self.state == State::PreparingRebalance {
             return Ok(());
         }

@@ -1,8 +1,9 @@
 //! Counts the records that were deleted before their group had committed past them.
 //!
 //! Such records show as a gap between the committed offset and the log start offset, but the gap
-//! vanishes when the consumer resets and commits again. So each commit adds the gap of the offset
-//! that it replaces to a count, which is stored with the new offset.
+//! vanishes when the consumer resets and commits again. So each commit measures the gap between the
+//! previous committed offset and the log start, and adds it to a running count. The count is stored
+//! with the new offset.
 
 use super::super::record::OffsetValue;
 use purlin_admin_api::tags::POSITION_TAG;
@@ -41,8 +42,9 @@ impl UnreadCount {
     pub(super) fn accumulate(self, old: Offset, start: Offset, value: &mut OffsetValue) {
         let next = Self {
             count: self.total(old, start),
-            // This is zero unless the new offset is still below the log start, so that offsets with
-            // equal counts are identical here and can share memory in the store.
+            // `counted_upto` matters only while the new offset is still below the log start.
+            // Otherwise it is set to zero, so that committed offsets with equal counts have
+            // identical tagged fields and can share memory in the store.
             counted_upto: if (Offset::ZERO..start).contains(&value.offset) {
                 start
             } else {

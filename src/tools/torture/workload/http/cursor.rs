@@ -116,8 +116,8 @@ impl Cursor {
         Ok(true)
     }
 
-    /// Handles one server-sent event: its id becomes the position, and without a name it is a
-    /// record.
+    /// Handles one server-sent event. Its id becomes the position. If the event has no `event:`
+    /// field, its data is a record.
     fn take_event(&mut self, event: &str) -> Result<(), Failure> {
         let field = |name| event.lines().find_map(|line| Some(line.strip_prefix(name)?.trim()));
         if let Some(id) = field("id:") {

@@ -27,8 +27,8 @@ impl TierClient {
         Self { context: context.clone() }
     }
 
-    /// Enables tiering on the topic with unlimited retention, after a wait in which it gets a few
-    /// segments.
+    /// Enables tiering on an existing topic, the one with unlimited retention (`Role::Log`). It
+    /// first waits, so that the topic already has a few segments.
     pub(super) async fn enable_late(self, tiering: Tiering) {
         let topic = Resource::Topic(self.context.name(Role::Log));
         let changes = tiering.configs().map(|(key, to)| ConfigChange::Set(key.into(), to.into()));
