@@ -30,7 +30,8 @@ fn packaged() -> Option<String> {
     Some(text.split_once("\"sha1\"")?.1.split('"').nth(1)?.to_owned())
 }
 
-/// The commit of this checkout, but not that of another repository around it.
+/// The commit that is checked out. Returns `None` if Purlin's sources have no `.git` of their own,
+/// because git could then report the commit of an enclosing repository.
 fn checked_out() -> Option<String> {
     Path::new("../../.git").exists().then_some(())?;
     let branch = git(&["symbolic-ref", "--quiet", "HEAD"]);

@@ -1,9 +1,8 @@
 //! Lets a client close its sending side after a request, as `nc` and `socat` do.
 //!
-//! hyper takes such a half-close for a client that has left, and drops the request. Dropping is
-//! right for a long poll, so hyper's `half_close` option, which would keep every request running,
-//! is not used. For other requests, the end of the input is hidden from hyper until the response is
-//! written.
+//! hyper treats such a half-close as a disconnect, and drops the request. Dropping is right for a
+//! long poll, so hyper's `half_close` option, which would keep every request running, is not used.
+//! For other requests, the end of the input is hidden from hyper until the response is written.
 
 use purlin_base::env::sync::Mutex;
 use std::task::{Context, Waker};

@@ -33,8 +33,9 @@ impl Peer {
 pub trait Handler: Send + Sync {
     fn call(self: Arc<Self>, request: Request, peer: &Peer) -> BoxFuture<'static, Response>;
 
-    /// Whether a connection is safe from being closed to make room for a new one while it has a
-    /// request or a response in progress.
+    /// At its connection limit, the server may close a connection to make room for a new one. If
+    /// this returns `true`, it spares the connections that have a request or a response in
+    /// progress.
     fn protects_requests(&self) -> bool {
         false
     }
@@ -49,9 +50,9 @@ pub trait Handler: Send + Sync {
         Box::pin(async { Some(Box::new(()) as _) })
     }
 
-    /// Whether a request continues if its client closes the sending side after it. Returning `true`
-    /// works only if [`Self::protects_requests`] does too. With `false`, the client counts as gone,
-    /// and the request is dropped.
+    /// Whether a request continues if its client closes the sending side after it. `true` takes
+    /// effect only if [`Self::protects_requests`] also returns `true`. With `false`, the client
+    /// counts as gone, and the request is dropped.
     fn outlasts_half_close(&self, _request: &Request) -> bool {
         false
     }

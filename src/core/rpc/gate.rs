@@ -49,10 +49,10 @@ impl TlsGate {
         *count <= HANDSHAKES_PER_ADDRESS_PER_S_MAX
     }
 
-    /// Applies these checks to a new connection. Returns `Ok(None)` if the connection is over,
-    /// because it was closed unused, or only served to hand the cluster's CAs to a joining node or
-    /// to receive updated CAs. `is_refused` says whether a node is barred from sending such an
-    /// update.
+    /// Applies these checks to a new connection. Returns `Ok(None)` if no hello will follow. Either
+    /// the peer closed the connection without sending anything, or the connection's only purpose
+    /// was served here: to hand the cluster's CAs to a joining node, or to receive updated CAs.
+    /// `is_refused` says whether a node is barred from sending updated CAs.
     pub(super) async fn pass(
         &self,
         mut socket: TcpStream,

@@ -1,10 +1,13 @@
 //! Saves and restores a topic's history, which Purlin keeps in hidden topic configs that
 //! DescribeConfigs returns only by name.
 //!
-//! The lineage says which topic a restored one continues, because a restore changes topic ids, and
-//! connectors store their offsets by id. The earlier partition counts let the retry of an HTTP
-//! write find its original partition. The former ends are the partitions' end offsets each time
-//! that partitions were added, which sinks that write by key need.
+//! The history has three parts. The *lineage* names the topic that a restored topic continues.
+//! Connectors need it because they store their offsets by topic id, and a restore changes that id.
+//! The *earlier partition counts* let the retry of an HTTP write find its original partition.
+//!
+//! The *former ends* are the partitions' end offsets at each time that partitions were added.
+//! Adding partitions moves keys to other partitions. So a sink keeps each key's records in order by
+//! reading all partitions up to those ends before it reads any later record.
 
 use super::format::Topic;
 use super::{Error, Session};
@@ -19,9 +22,9 @@ use purlin_client_core::bulk::{Change, Resource};
 
 impl Session<'_> {
     /// Adds the topics' hidden configs to their saved ones. A topic that is still gaining replicas
-    /// is saved with its intended replication factor. For a mirrored topic, the time from when it
-    /// last had all of its source's records until `taken`, the time of the backup, is excluded from
-    /// retention.
+    /// is saved with its intended replication factor. A mirrored topic may have been cut off from
+    /// its source. The time from when it was last caught up until `taken`, the time of the backup,
+    /// then does not count towards retention after a restore.
     pub(super) async fn save_lineage(
         &self,
         topics: &mut [Topic],

@@ -1,7 +1,8 @@
 //! Reads the end offsets for a backup at a moment when no transaction is committing.
 //!
-//! A commit writes a marker to each of its partitions. End offsets that are read meanwhile include
-//! some of the markers, and a restore aborts the transaction where its marker is missing.
+//! A commit writes a marker to each of its partitions. End offsets that are read during the commit
+//! may include only some of the markers. A restore aborts the transaction in each partition that
+//! lacks the marker, so the transaction would be only partly committed.
 
 use super::format::Snapshot;
 use super::{Meter, Session};
@@ -42,7 +43,8 @@ impl TransactionStatus {
 type TransactionStatuses = BTreeMap<String, TransactionStatus>;
 
 /// The statuses of the transactional ids that redrives use. A redrive returns a share group's dead
-/// letters to their queue, and its status changes before each batch that it moves.
+/// letters to their queue, and the status of its transactional id changes before each batch that it
+/// moves.
 pub(super) struct RedriveStatuses(TransactionStatuses);
 
 impl RedriveStatuses {
@@ -76,8 +78,8 @@ pub(super) fn warn_unless_atomic(snapshot: &Snapshot, meter: &Meter<'_>) {
 
 impl Session<'_> {
     /// Repeats `read` until no commit overlaps it, for a limited time. Returns the last result, and
-    /// whether no commit overlapped it. Either way, that result includes all markers of earlier
-    /// commits.
+    /// whether no commit overlapped it. Either way, that result includes all markers of the commits
+    /// that began before this call.
     pub(super) async fn read_between_commits<T>(
         &self,
         read: impl AsyncFn() -> Result<T, Error>,

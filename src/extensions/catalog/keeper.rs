@@ -1,8 +1,9 @@
 //! The task that keeps the *catalog*, the description of the cluster in its bucket, up to date.
 //!
-//! One node writes the catalog: the *keeper*, which is the controller unless that cannot reach the
-//! bucket. The keeper also takes *restore points*, which save the offsets of all groups and
-//! partitions as of one moment. Every node passes its requests for them on to the keeper.
+//! One node, the *keeper*, writes the catalog. The keeper is the controller, unless the controller
+//! cannot reach the bucket. The keeper also takes *restore points*, which save the offsets of all
+//! groups and partitions as of one moment. Every node passes its requests for a restore point on to
+//! the keeper.
 
 use super::bucket_access;
 use super::peers::{self, Call};

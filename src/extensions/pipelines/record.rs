@@ -38,12 +38,14 @@ pub struct Record {
     pub fault_stage: FaultStage,
     /// Whether it goes to every partition of the topic, as an event about all keys must.
     pub broadcast: bool,
-    /// Whether its topic has other partitions, whose records may overtake it.
+    /// Whether the source topic has more than one partition. Later records from another partition
+    /// may then reach the sink before this one.
     pub has_other_partitions: bool,
 }
 
-/// How a record's key relates to its key in the source topic. A later tombstone for the record will
-/// have that original key.
+/// How a record's key relates to its original key in the source topic. A sink needs the original
+/// key, because a later tombstone for the record has that key, and not the one that a transform
+/// made.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeyHistory {
     /// The key is the one in the topic.
@@ -51,12 +53,13 @@ pub enum KeyHistory {
     /// The jq program in the transform's setting `key` has replaced the key. This holds the
     /// original.
     Replaced(Box<Option<Bytes>>),
-    /// The key is a result of the jq program in the transform's setting `tombstone_key`.
+    /// The record is a tombstone, and its key is a result of the jq program in the transform's
+    /// setting `tombstone_key`.
     Mapped,
 }
 
-/// Where a record became bad, relative to the transform's jq filter. This decides whether it
-/// continues a run of consecutive bad records, whose length `max_consecutive` limits.
+/// Where a record became bad, relative to the transform's jq filter. The stage decides how the
+/// record counts towards `max_consecutive`, the limit on consecutive bad records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FaultStage {
     /// After the filter, or in a pipeline without one.
@@ -64,7 +67,7 @@ pub enum FaultStage {
     /// In the filter, or before it.
     Filter,
     /// As `Filter`, but the filter has dropped (returned no result for) a record since the last bad
-    /// one.
+    /// one. The filter evidently works, so its earlier failures no longer count towards the limit.
     FilterAfterDrop,
 }
 

@@ -37,8 +37,8 @@ impl Tiering {
             .filter(|(id, deletion)| !deletion.deletes_topic || state.topic_by_id(**id).is_none());
         let mut all = Vec::from_iter(done.map(|(_, deletion)| deletion));
         all.retain(|deletion| matches!(deletion.coverage, Coverage::Unsaved(..)));
-        // A receipt stays for restores as long as the objects do, but is reported only during the grace
-        // period.
+        // The metadata keeps a receipt for as long as the bucket has the deleted records' objects,
+        // because restores need it. The deletion is reported only during the grace period.
         all.retain(|deletion| now.0 < deletion.at.0.saturating_add_unsigned(grace_ms));
         let latest = all.iter().max_by_key(|deletion| deletion.at)?.unsaved_warning()?;
         let others = match all.len() - 1 {

@@ -1,12 +1,11 @@
 //! The state of tiering on a node, as findings and metrics.
 //!
-//! A *finding* is a problem that the health report shows. The *claim* is a random number in the
-//! bucket that marks one copy of the cluster as its writer, and the *keeper* is the node that
-//! watches it.
+//! A *finding* is a problem that the health report shows. A *copy of the cluster* is the original,
+//! or a clone that was started from copies of the original's disks. The *claim* is a random number
+//! in the bucket, which marks one copy of the cluster as the bucket's writer. The *keeper* is the
+//! node that watches the claim.
 //!
 //! No finding makes a node unready, because local writes and reads go on.
-//!
-//! A *copy of the cluster* is the original or a clone that was started from copies of its disks.
 
 use purlin_admin_api::findings::{self as codes, listing};
 use purlin_admin_api::health::Finding;
@@ -28,7 +27,8 @@ pub struct Status {
     /// The evidence that another copy of the cluster has written to the bucket. While it is set,
     /// this node uploads and deletes nothing.
     pub fenced: Option<String>,
-    /// Whether another copy of the cluster needs the bucket that this copy has claimed.
+    /// Whether another copy of the cluster needs the bucket that this copy has claimed. This copy
+    /// then deletes nothing in the bucket.
     pub is_disputed: bool,
     /// Why the keeper cannot read the claim.
     pub claim_read_error: Option<String>,

@@ -20,8 +20,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// The number of keys that a partition may always have.
 const KEYS_MIN: usize = 64;
 
-/// A partition may have one key for each this many bytes of the node's memory budget. This bounds
-/// the memory for taking a snapshot of the partition, which unpacks all its keys.
+/// The node's memory budget divided by this number is the most keys that one partition may have.
+/// This bounds the memory for taking a snapshot of the partition, which unpacks all its keys.
 const BUDGET_BYTES_PER_KEY: u64 = 2 * 1024;
 
 /// The keys' memory and the partitions that are full, as of the last sweep.
@@ -88,8 +88,8 @@ fn sweep(node: &Handles, logs: &SharedResources, keys: &State) {
     let total = counts.iter().sum::<usize>();
     usage.bytes = total * Keys::BYTES_EACH + logs.key_index().bytes();
     let budget = node.config.memory_budget();
-    // Idempotency keys are stored as producer state, so besides their own share of the memory
-    // budget they may use what producers leave of theirs.
+    // Idempotency keys are stored as producer state, so they may use the unused part of the
+    // producers' share of the memory budget, in addition to their own share.
     let spare = budget.share(Pool::PRODUCERS).saturating_sub(producer_bytes(&node.table));
     let bytes_max = budget.share(Pool::IDEMPOTENCY_KEYS).saturating_add(spare);
     // The number of keys that fit is scaled from the measured usage if there is any, because the

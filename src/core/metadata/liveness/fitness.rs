@@ -1,8 +1,9 @@
 //! Brokers that send heartbeats but cannot do their work: stalled metadata, or a bad disk.
 //!
-//! An unfenced broker reports a hung or full disk by sending `ready = false`. It is then demoted:
-//! put in controlled shutdown without stopping. It leaves every ISR that has another active member,
-//! and keeps the partitions that no other broker can serve.
+//! An unfenced broker reports a hung or full disk by sending `ready = false`. The controller then
+//! *demotes* it: the broker enters the state of controlled shutdown, but its process keeps running.
+//! A demoted broker leaves every ISR that has another active member, and keeps the partitions that
+//! no other broker can serve.
 
 use super::super::state::State;
 use super::SessionHeartbeat;
@@ -10,7 +11,8 @@ use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{BrokerEpoch, NodeId};
 use std::collections::BTreeMap;
 
-/// Milliseconds without applying a committed metadata entry after which a broker is fenced.
+/// A broker is fenced if it is behind the controller, and applies no metadata entry for this many
+/// milliseconds.
 const APPLY_STALL_MS: u64 = 5_000;
 
 /// The latest heartbeat of each registered broker, for one controller term.

@@ -3,10 +3,10 @@
 //! event for a replica's state machine.
 //!
 //! Invariants:
-//! - A partition becomes inactive, which means that those passes skip it, only after a while
+//! - The passes skip an *inactive* partition. A partition becomes inactive only after a while
 //!   without any input, and with nothing left to flush, checkpoint, replicate, repair or report.
-//! - Any input other than a tick, and any corruption that is found, makes it active again, under
-//!   its lock.
+//! - Any input other than a tick, and any corruption that is found, makes the partition active
+//!   again. That happens under the partition's lock.
 //! - Compaction, tiering and the scrub change an inactive partition's files without waking it. The
 //!   next checkpoint flushes those changes.
 

@@ -33,8 +33,9 @@ impl RemoteTierAccess {
         Ok(reader.ok_or_else(remote_tier::Error::no_access)?.as_ref())
     }
 
-    /// Returns the error of the last failed read if that read was at `offset`, even while a retry
-    /// is under way.
+    /// Fails with the error of the last failed read, if that read was at `offset`. It does so even
+    /// while the download is being retried, because an empty response would suggest to the client
+    /// that the remote tier works again.
     pub fn check_download(&self, offset: Offset) -> Result<(), Error> {
         let fault = self.fault.lock();
         let matching = fault.as_ref().filter(|fault| fault.offset == offset);

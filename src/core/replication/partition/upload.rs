@@ -124,8 +124,10 @@ impl Uploads<'_> {
         let start = inner.visible(log).log_start();
         let end = inner.replica.high_watermark();
         let offsets = OffsetSnapshot { start, stable: log.last_stable_offset(end), end };
-        // The pause is set under the log's lock, so a round of compaction that began before it has
-        // read a last stable offset no higher than this one, and uses no later record.
+        // The pause is set under the log's lock. A round of compaction that is already running has
+        // therefore read a last stable offset no higher than `offsets.stable`. That round ignores
+        // the records from there on, so no record after the restore point can make it remove one
+        // before the point.
         let pause = pauses_compaction.then(|| self.partition.restore_point.pause_compaction());
         Ok((offsets, pause))
     }

@@ -29,7 +29,8 @@ pub(crate) struct DurableOffsets {
     pub(crate) flushed: Offset,
     /// Leader epoch of the record before `flushed`.
     pub(crate) last_epoch: LeaderEpoch,
-    /// Below this offset, the leader epoch checkpoint with the checksum `epochs_crc` is right.
+    /// Recovery can trust the leader epoch checkpoint for the records below this offset, provided
+    /// that the checkpoint file still has the checksum `epochs_crc`.
     pub(crate) recovery_point: Offset,
     /// The checksum of the leader epoch checkpoint that `recovery_point` refers to.
     pub(crate) epochs_crc: u32,

@@ -1,7 +1,7 @@
 //! Finds and repairs corruption, in an open log or offline.
 //!
-//! Corruption of flushed batches costs only those that it touches, and their offsets are never
-//! assigned again.
+//! If flushed batches are corrupt, only the damaged batches are lost, and the batches after them
+//! stay. The lost offsets are never assigned again.
 
 pub(crate) mod corruption;
 pub(crate) mod index_check;

@@ -3,7 +3,8 @@
 //!
 //! Invariants:
 //! - At most one background job writes the files at a time.
-//! - The checksum is that of the epochs' file as it was last read or completely written.
+//! - `epochs_crc` is the checksum of the leader epoch checkpoint as that file was last read or
+//!   completely written.
 
 use super::producers::Producers;
 use crate::config::AbortedTransaction;

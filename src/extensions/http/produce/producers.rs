@@ -1,8 +1,8 @@
 //! The pool of producer ids for HTTP writes that have no idempotency key.
 //!
-//! A batch borrows an id for as long as it is in flight, so no sequence depends on another batch's
-//! outcome. All callers of a node share the ids, so a partition's log tracks one producer for each
-//! concurrent batch, rather than one for each caller.
+//! A batch has an id to itself for as long as it is in flight, so its sequence number never depends
+//! on the outcome of another batch in flight. All callers of a node share the ids, so a partition's
+//! log tracks one producer for each concurrent batch, rather than one for each caller.
 
 use super::exchange::{BACKOFF_MS, Failure, StoredPosition, TopicClient};
 use super::plan::ProducerStamp;
@@ -75,8 +75,9 @@ impl Producers {
                 // new id. That is safe, because a log that had the batch would have reported a
                 // duplicate.
                 Err(failure) if is_outdated(failure) && idle.take().is_some() => continue,
-                // The batch may have been stored, so the id is dropped. Its next batch would have
-                // the same sequence, and the log would take that for a duplicate.
+                // The batch may have been stored, so the id is dropped. If the id were reused, the
+                // next batch would have the same sequence, and the log could discard that batch as
+                // a duplicate.
                 Err(failure) if failure.may_be_stored => {}
                 Err(_) => self.0.lock().put(partition_id, stamp),
             }

@@ -25,8 +25,9 @@ pub(super) struct Receipt {
 }
 
 /// The checksum includes the group's name, so that a receipt is invalid in any other group.
-/// Otherwise, another group that has already finished the same record would report success for an
-/// accept that has no effect.
+/// Otherwise a client could send the receipt to the wrong group. If that group had already finished
+/// the same record, the accept would report success, although the job remains unacknowledged in its
+/// own group.
 fn checksum(group: &str, bytes: &[u8]) -> [u8; 4] {
     crc32c::crc32c_append(crc32c::crc32c(group.as_bytes()), bytes).to_be_bytes()
 }

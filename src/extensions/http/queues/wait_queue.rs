@@ -2,8 +2,9 @@
 //! share group in one topic.
 //!
 //! A watch is a long poll at a leader that reports available jobs without acquiring them. Only the
-//! first request in the queue runs the watches, and the next request inherits them. The other
-//! requests need no fetch and no connection.
+//! request at the head of the queue runs the watches. When it leaves the head, the next request
+//! takes over the watches that are still running. The other requests need no fetch and no
+//! connection.
 
 use super::acknowledger::Acknowledger;
 use super::membership::{Membership, SESSION};

@@ -35,7 +35,8 @@ pub(super) struct DiscoveredFile {
     pub(super) metadata: Metadata,
     /// The length and checksum of the file's first bytes, by which a later truncation is noticed.
     pub(super) head_mark: Mark,
-    /// The key that identifies the gzip file (archive) with the same content, if one is known.
+    /// If a gzip file (an *archive*) is known to have the same content as this file, this is the
+    /// key that identifies that archive.
     pub(super) archive: Option<String>,
     /// Whether this is a temporary file into which that archive was decompressed.
     pub(super) is_unpacked: bool,

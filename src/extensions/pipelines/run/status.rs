@@ -60,8 +60,10 @@ impl Reporter {
         best_effort(competing_writers).await.and_then(Result::ok).copied().unwrap_or_default()
     }
 
-    /// Stores the final status. A fenced instance removes its status instead if no other instance
-    /// has one, because then the pipeline was deleted, or the successor has the same name.
+    /// Stores the final status. A fenced instance removes its status instead, unless an instance
+    /// with another name has a status. If there is no such instance, either the pipeline was
+    /// deleted, or the successor has this instance's name. In both cases the fenced instance's
+    /// status must not stay behind.
     pub(super) async fn finish(self, is_fenced: bool) {
         let Self { shared, task } = self;
         drop(task);

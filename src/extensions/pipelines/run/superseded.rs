@@ -47,9 +47,9 @@ impl SupersededFilter {
         Self { is_enabled, partitions: BTreeMap::new() }
     }
 
-    /// Removes the records that are known to be superseded. A marked tombstone stays unless the
-    /// sink refuses it. A transform may drop the truncation, and then only the tombstone deletes
-    /// its row.
+    /// Removes the records that are known to be superseded. A tombstone that the source has marked
+    /// as superseded is kept unless the sink refuses it. The reason is that a transform may drop
+    /// the truncation, and the tombstone is then the only event that deletes its row.
     pub(super) fn remove_from(&self, records: &mut Vec<Record>) {
         if self.is_enabled {
             records.retain(|record| {
@@ -58,7 +58,9 @@ impl SupersededFilter {
         }
     }
 
-    /// Whether a record that `error` names is superseded, so that the write is to be repeated.
+    /// Whether a record that the sink refused with `error` is superseded. To find out, this
+    /// searches ahead in the record's partition. After `true`, the caller should repeat the write
+    /// without the superseded records.
     pub(super) async fn covers_rejected(
         &mut self,
         attempt: &Attempt<'_>,

@@ -149,7 +149,8 @@ impl Avro {
         ids.iter().map(|&id| &self.types[id])
     }
 
-    /// The position of the branch that the key of `{"TYPE": value}` names.
+    /// Avro's JSON encoding writes a union's value as `{"TYPE": value}`. This returns the position
+    /// of the branch that such a `key` names.
     pub(super) fn branch_named(&self, branches: &[TypeId], key: &str) -> Option<usize> {
         let types = || branches.iter().map(|&branch| &self.types[branch]);
         types()

@@ -7,8 +7,8 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The names of each field id in files without ids. If the table has no mapping, the fields' own
-/// names are used.
+/// Maps each Iceberg field id to the names that the field may have in files without ids. If the
+/// table has no mapping, the fields' own names are used.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(crate) struct NameMapping(Option<Arc<BTreeMap<i32, Vec<String>>>>);
 
@@ -35,7 +35,8 @@ impl NameMapping {
         Ok(Self(Some(Arc::new(by_id))))
     }
 
-    /// Whether a node of a file's Parquet schema holds a field, given that their parents match.
+    /// Whether `node`, an element of a file's Parquet schema, stores the table's `field`. The
+    /// caller must already have matched the node's parent with the field's parent.
     pub(super) fn stores(&self, node: &Node, field: &Field) -> bool {
         let info = node.get_basic_info();
         match &self.0 {

@@ -3,9 +3,9 @@
 //! The module `location` opens a `Table`. The table's `view` holds the metadata that was last read
 //! from the `catalog`. A `transaction` commits a `Change` by the rules of `crate::commit`.
 //!
-//! A pipeline's offsets are stored in a table property. A transaction always adds a snapshot,
-//! because a REST catalog can make a commit conditional on the branch `main`, but not on a
-//! property.
+//! A pipeline's offsets are stored in a table property. A REST catalog cannot make a commit
+//! conditional on a property, but can on the snapshot that the branch `main` points to. So every
+//! transaction adds a snapshot, which makes a concurrent change of the offsets fail that condition.
 
 mod avro;
 mod catalog;

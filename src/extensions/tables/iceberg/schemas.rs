@@ -6,8 +6,9 @@ use crate::types::Schema;
 use purlin_base::ordered::{SortDyn as _, Tree as _};
 use std::collections::BTreeSet;
 
-/// The ids of the columns that pipelines have dropped because their source dropped them, as a JSON
-/// array. The sink may add such a column again, unlike one that another engine has dropped.
+/// A table property with a JSON array of column ids. It lists the columns that a pipeline has
+/// dropped because its source dropped them. The sink may add such a column again. It does not add
+/// back a column that another engine, such as Spark, has dropped.
 const DROPPED_IDS_PROPERTY: &str = "purlin.dropped-column-ids";
 
 /// The table's schemas, oldest first.

@@ -1,9 +1,9 @@
 //! How far a leader reads ahead of a group's fetches, in search of delayed jobs. It does no I/O.
 //!
 //! A *delayed job* is a share group's record whose delivery time lies in the future. Such jobs are
-//! read once, and then kept in an index in the share coordinator, so they do not count against the
-//! budget. Other records use up a budget that only a fetch renews, so the backlog of a stopped
-//! group costs little.
+//! read once, and then kept in an index in the share coordinator, so reading them ahead is not
+//! limited. Records without a delay use up a budget that only a fetch renews. So if a group has
+//! stopped fetching, the leader reads only a little of its backlog.
 
 use super::state::Scan;
 use crate::limits::delivery::AHEAD_RECORDS_MAX;
@@ -24,8 +24,8 @@ impl ReadAhead {
         self.records >= AHEAD_RECORDS_MAX || self.bytes >= BYTES_MAX
     }
 
-    /// Counts a `scan`, the records that a read of `bytes` bytes returned, against the budget, and
-    /// truncates the scan where the budget ends.
+    /// Counts the records in `scan` against the budget, and truncates `scan` where the budget ends.
+    /// `bytes` is the size of the read that returned those records.
     pub(super) fn admit(&mut self, scan: &mut Scan, bytes: usize, now: TimestampMs) {
         let count = scan.records.len();
         let mut delayed = 0;

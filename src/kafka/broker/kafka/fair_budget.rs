@@ -19,7 +19,8 @@ pub(super) fn size_class(bytes: usize) -> usize {
 #[derive(Debug, Clone)]
 pub(super) struct FairBudget {
     budget: Budget,
-    /// For each size class, the single permit to wait in the budget's queue.
+    /// Each size class has one permit. A request must hold its class's permit while it waits in the
+    /// budget's queue.
     classes: Arc<[FairSemaphore; SIZE_CLASSES]>,
 }
 

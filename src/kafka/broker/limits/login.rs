@@ -5,10 +5,10 @@ use purlin_security::limits::login::{LOGIN_FAILURE_INTERVAL_MS, OAUTH_REQUEST_MS
 /// Time from accepting a connection until it has authenticated, the TLS handshake included.
 pub(crate) const LOGIN_MS_MAX: u64 = 10_000;
 
-/// The most failed logins of one address whose refusals are being delayed at once. Each refusal is
-/// delayed until the allowed rate of failed logins has capacity for it, which slows that client's
-/// retries. This many clients can therefore retry an outdated password before the address is
-/// throttled, which would delay valid logins too.
+/// The most refusals that are held back at once for one address. The refusal of a failed login is
+/// held back until it fits into the address's allowed rate of failures, which slows that client's
+/// retries. So this many clients at one address can keep retrying an outdated password before the
+/// address is throttled, which would delay valid logins too.
 pub(crate) const LOGIN_REFUSALS_DELAYED_MAX: u32 = 80;
 
 /// The longest time that a login waits for its turn, if its address is throttled for failed logins.

@@ -86,8 +86,9 @@ pub(super) fn serve_nodes(
     ]
 }
 
-/// Starts the client port. It accepts connections once the node is ready, or serves only reads
-/// because it has no metadata quorum. Returns the trigger that stops the port, and the port's task.
+/// Starts the client port. The port accepts connections once the node is ready, or once the node
+/// has begun to serve only reads because it has no metadata quorum. Returns the trigger that stops
+/// the port, and the port's task.
 pub(super) fn serve_clients(
     startup: &mut Startup,
     parts: &Parts,

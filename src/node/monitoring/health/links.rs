@@ -6,8 +6,9 @@ use purlin_admin_api::findings::{self as codes, listing};
 use purlin_admin_api::health::Finding;
 use purlin_base::types::NodeId;
 
-/// Reports the nodes that this one reaches only through a third node (a relay) or not at all, and
-/// those that cannot connect to it.
+/// Reports broken links in both directions. One finding lists the nodes that this node reaches only
+/// through a third node (a relay), or not at all. The other lists the nodes that cannot connect to
+/// this node.
 pub(super) fn findings(
     monitor: &Monitor,
     broker: &Broker,

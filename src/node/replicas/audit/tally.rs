@@ -75,9 +75,9 @@ impl Tally {
         winner
     }
 
-    /// The overall result. `compared` are the replicas that took part to the end. A majority must
-    /// be among them, and must have won every range: otherwise each replica may hold the only good
-    /// copy of something.
+    /// The overall result. `compared` are the replicas that took part to the end. A minority is
+    /// named only if a majority of all the partition's replicas took part to the end, and was never
+    /// outvoted in any range. Otherwise each replica may hold the only good copy of some range.
     pub(super) fn result(&self, compared: &[NodeId]) -> TallyResult {
         let Some(range) = self.differing.clone() else { return TallyResult::Equal };
         let never_outvoted = compared.iter().filter(|node| !self.outvoted.contains(node)).count();

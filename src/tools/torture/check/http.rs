@@ -52,7 +52,8 @@ pub(crate) enum Event {
 /// record.
 #[derive(Default)]
 struct HttpChecker {
-    /// The value at each partition and offset, and its entry.
+    /// The value at each partition and offset, and the index of the history entry that first showed
+    /// it.
     values: BTreeMap<(i32, i64), (u64, u64)>,
     /// The partition and offset of each value, and its entry.
     positions: BTreeMap<u64, ((i32, i64), u64)>,
@@ -60,7 +61,7 @@ struct HttpChecker {
     cursors: BTreeMap<(u32, i32), i64>,
     /// The first offset of each partition that the v2 consumer has not received.
     undelivered: Offsets,
-    /// The anomalies that the entries so far could have shown.
+    /// The kinds of anomaly whose check has had data to compare. Only these count as checked.
     covered: BTreeSet<Anomaly>,
 }
 

@@ -1,9 +1,9 @@
-//! The topics of a routine run that have another replication factor or minimum ISR than the
-//! default. Such a combination is called a pair.
+//! The extra topics with which a routine run tests other combinations of replication factor and
+//! minimum ISR than the default. Such a combination is called a *pair*.
 //!
-//! A routine run is a torture run that performs maintenance instead of injecting faults. These
-//! topics get the numbers that follow those of the run's ordinary topics, which its test
-//! applications use. Even partitions are written with `acks=1`, and odd ones with `acks=all`.
+//! A routine run is a torture run that performs maintenance instead of injecting faults. A run's
+//! topics are numbered. The ordinary topics, which the test applications use, come first, and the
+//! pairs' topics follow. Even partitions are written with `acks=1`, and odd ones with `acks=all`.
 
 use super::World;
 use crate::history::Key;

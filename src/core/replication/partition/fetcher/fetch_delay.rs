@@ -1,6 +1,6 @@
-//! Delays a follower's next fetch after a small response until that response's records are flushed.
-//! The fetch then carries the flushed offsets, which saves a separate call to report them. The
-//! records of one such response are called a *commit group*, or *group*.
+//! After a small fetch response, a follower delays its next fetch until it has flushed the
+//! response's records. The fetch then carries the flushed offsets, which saves a separate call to
+//! report them. The records of one such response are called a *commit group*, or *group*.
 //!
 //! A follower's *changes* are updates of partitions in its fetch session that it has yet to send to
 //! the leader.
@@ -15,7 +15,8 @@ const REPLICA_PAIRING_MS_MAX: i64 = 3;
 /// The longest delay of a fetch, in milliseconds, without other changes. Other fetches go on
 /// meanwhile.
 pub(crate) const REPLICA_GROUP_MS_MAX: i64 = 50;
-/// The most small commit groups in flight. More would only split the follower's flushes.
+/// The most small commit groups in flight. With more, the follower would only flush the same
+/// records in more and smaller pieces.
 const REPLICA_SMALL_GROUPS_MAX: usize = 2;
 
 /// For each partition, the offset up to which it must be flushed before the group ends.

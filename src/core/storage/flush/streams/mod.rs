@@ -1,9 +1,10 @@
-//! Streams: logs whose flushes go to their segments, and not to the write-ahead log first, because
-//! the device lacks the bandwidth to write their bytes twice (decision 046).
+//! A *stream* is a busy log that is flushed by syncing its own segment. It bypasses the write-ahead
+//! log, because the device lacks the bandwidth to write the log's bytes twice (decision 046).
 //!
 //! [`policy`] decides when a node flushes logs as streams. `GroupBuilder` collects their flushes
-//! into *commit groups*, which are synced together. A barrier lets the syncs of one group share a
-//! commit of the file system's journal. The [`waiters`] for a group's flushes are woken together.
+//! into *commit groups*, which are synced together. The threads that sync one group wait at a
+//! barrier and start together, so that their syncs can share one commit of the file system's
+//! journal. The [`waiters`] for a group's flushes are woken together.
 //!
 //! A flush is durable whether it goes to the write-ahead log or to the segment, so a wrong decision
 //! only costs time.

@@ -1,6 +1,6 @@
 //! Holds back the wake-ups of the tasks that wait for a commit group, which is a set of log flushes
-//! that start together. They are released when the group's last flush has ended, so that the async
-//! workers are woken once for the whole group. A hung sync delays them by a bounded time.
+//! that start together. The wake-ups are released when the group's last flush has ended, so that
+//! the async workers are woken once for the whole group. A hung sync delays them by a bounded time.
 //!
 //! This module reads no clock: callers pass the time since the flusher's start.
 

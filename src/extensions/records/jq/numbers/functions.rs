@@ -1,6 +1,7 @@
-//! Exposes `NumberRules` as jq functions. Those rules say when a string counts as a number, as it
-//! does in a *declared* number, which is a field that its schema declares numeric. The module
-//! `rewrite` replaces a program's operators with calls of these functions.
+//! Exposes `NumberRules` as jq functions. Those rules say when a JSON string counts as a number.
+//! One such case is a *declared* number: a field that JSON shows as a string, but that its schema
+//! declares numeric. The module `rewrite` replaces a program's operators with calls of these
+//! functions.
 
 use super::rules::NumberRules;
 use crate::jq::program::Data;
@@ -40,7 +41,8 @@ fn compare(call: Call<'_>, test: Cmp) -> ValXs<'_, Val> {
     })
 }
 
-/// As `compare`, where the program's form shows that one operand is meant as a string.
+/// As `compare`, but for an operand that the program writes as a string, such as a string literal
+/// or a call of `tostring`. Two strings are then compared as text, even if both spell numbers.
 fn compare_text(call: Call<'_>, test: Cmp) -> ValXs<'_, Val> {
     with_operands(call, |rules, left, right| {
         Ok(Val::Bool(test.run(&(rules.order_text(&left, &right)? as i8), &0)))
@@ -58,7 +60,8 @@ fn calculate(call: Call<'_>, operator: Math) -> ValXs<'_, Val> {
     with_operands(call, |rules, left, right| rules.calculate(left, operator, right))
 }
 
-/// As `calculate`, where the program's form shows that one operand is meant as a string.
+/// As `calculate`, but for an operand that the program writes as a string, such as a string
+/// literal.
 fn calculate_text(call: Call<'_>, operator: Math) -> ValXs<'_, Val> {
     with_operands(call, |rules, left, right| rules.calculate_text(left, operator, right))
 }

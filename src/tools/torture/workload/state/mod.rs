@@ -1,7 +1,8 @@
-//! The workload `state`: compaction, transactions, deletion, moves and backups at once, with every
-//! replica and every restored backup read back for the reference model. *Moves* are reassignments
-//! of partitions. The *standby* is a second cluster that mirrors this one, and the *swarm* is the
-//! run's random choice of features and settings.
+//! The workload `state` runs compaction, transactions, deletion, moves and backups at the same
+//! time. It reads back every replica and every restored backup, so that the checker can compare
+//! their contents with a reference model. *Moves* are reassignments of partitions. The *standby* is
+//! a second cluster that mirrors this one, and the *swarm* is the run's random choice of features
+//! and settings.
 //!
 //! Invariant: a request is recorded in the history before it is sent. Its outcome is recorded only
 //! if the response is definite.

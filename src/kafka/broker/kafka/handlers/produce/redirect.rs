@@ -1,8 +1,8 @@
 //! Delays the refusal of a write during a planned change of leader, until the successor leads.
 //!
 //! The Produce response then names that leader (KIP-951), so the client retries once and without a
-//! backoff. The old leader pauses its writes for a limited time during such a handover. The delay
-//! ends with that pause or the request's timeout, at the latest.
+//! backoff. The old leader pauses its writes for a limited time during such a handover. The refusal
+//! is sent at the latest when that pause ends, or when the request times out.
 
 use super::{Row, TopicRows};
 use crate::kafka::broker::Broker;
@@ -22,7 +22,7 @@ pub(super) struct Redirect {
 
 impl Redirect {
     /// Finds the writes of a produce request that were refused because of a handover. `topics` has
-    /// the result so far, a row, for each partition.
+    /// one row for each partition, with that partition's result so far.
     pub(super) fn find_in(broker: &Broker, topics: &[TopicRows]) -> Vec<Self> {
         let mut redirects = Vec::new();
         for topic in topics {
