@@ -21,7 +21,8 @@ pub struct GroupPosition {
     pub lag: Option<i64>,
     /// The age of the next record that the group will read; 0 if there is none.
     pub age_ms: Option<i64>,
-    /// How many offsets were ever deleted before the group had committed them.
+    /// How many offsets the group has missed in all, because they were deleted from the log before
+    /// its committed offset had passed them.
     pub deleted_unread: Option<i64>,
 }
 

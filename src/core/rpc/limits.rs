@@ -6,8 +6,8 @@ use purlin_base::limits::access::CHANGES_PER_REQUEST_MAX;
 use purlin_base::limits::{REQUEST_BYTES_MAX, RPC_CONNECTIONS_MAX};
 use purlin_security::limits::access::NAME_BYTES_MAX;
 
-/// Nodes that one connection may pass through. This ends a relayed connection whose route forms a
-/// loop.
+/// The most nodes that may relay one connection. Without this limit, a route that forms a loop
+/// would be relayed forever.
 pub const RELAYS_MAX: u8 = 4;
 
 /// Bytes of one command in the Raft log.
@@ -24,9 +24,10 @@ pub const RPC_HELLO_BYTES_MAX: usize = 1024;
 pub const RPC_ADDRESS_BYTES_MAX: usize = 300;
 /// Bytes of the reason of a refusal between nodes.
 pub const RPC_REASON_BYTES_MAX: usize = 500;
-/// A replica fetch response with at most this many record bytes counts as small: the time to commit
-/// its records is mostly spent on waking threads. A larger response counts as bulk traffic, for
-/// which transfers, flushes and reads should run in parallel.
+/// A replica fetch response with at most this many record bytes counts as small. Committing so few
+/// records mostly costs thread wake-ups, so the follower briefly delays its next fetch to report
+/// its flush in the same request. After a larger response it fetches at once, so that the next
+/// transfer overlaps the flush.
 pub const SMALL_GROUP_BYTES_MAX: usize = 64 * 1024;
 /// The most connections from one address. It is generous, because all nodes of a local cluster
 /// share an address.

@@ -66,7 +66,8 @@ pub struct Shared {
     pub points: OngoingProblem,
     /// Why unused snapshots cannot be deleted.
     pub removals: OngoingProblem,
-    /// Instructions for loading the records that only an earlier snapshot still has.
+    /// Set while an earlier snapshot has the only remaining copy of records that a log has lost.
+    /// Its text tells the operator how to load them.
     pub last_copies: OngoingProblem,
     /// Why this node cannot use the bucket, if the problem affects only this node.
     pub reach: OngoingProblem,
@@ -77,7 +78,8 @@ pub struct Shared {
 }
 
 impl Shared {
-    /// Makes the keeper check the stored catalog, and replace a damaged one.
+    /// Makes the keeper check the stored catalog at its next update, and replace the catalog if it
+    /// is damaged.
     pub fn mark_unverified(&self) {
         self.needs_verification.store(true, Ordering::Relaxed);
     }

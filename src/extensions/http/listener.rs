@@ -175,8 +175,9 @@ impl Listener {
     ) -> Result<Caller, Error> {
         let rules = || self.port.host().rules();
         let login = self.guard.authenticate(&rules, peer, header).await?;
-        // A web page that is allowed only by `*` may log in only with a bearer token. A browser
-        // adds its user's password or certificate by itself, but never a token.
+        // `Unlisted` is a web page whose origin is allowed only by the wildcard `*`, so it may be
+        // any site. It must log in with a bearer token. A browser adds its user's password or
+        // certificate by itself, so accepting those would let any site act as that user.
         let has_token = header
             .and_then(|header| header.get(..7))
             .is_some_and(|scheme| scheme.eq_ignore_ascii_case(b"bearer "));

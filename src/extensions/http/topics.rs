@@ -57,8 +57,9 @@ pub trait Topics: Send + Sync {
     /// The cluster's time, also if this node's own clock is wrong.
     fn clock(&self) -> &dyn Clock;
 
-    /// The partitions whose replica on this node probably has a batch of producer `id`, which is
-    /// derived from an idempotency key. They are in ascending order.
+    /// Finds the partitions to which a request with an idempotency key was probably written before.
+    /// `id` is the producer id that is derived from that key. Only this node's replicas are
+    /// searched, and the result is in ascending order.
     fn partitions_with_key(&self, id: ProducerId) -> Vec<i32>;
 
     /// Checks a batch against the schema registry, as the topic's leaders will.

@@ -5,9 +5,10 @@
 //! Deleted records stay in the bucket for a *grace period*. *Attached* objects were written for
 //! another topic or cluster, and are listed by this partition's manifest.
 //!
-//! The *horizon* is the oldest retired head within the grace period, or else the current one. A
-//! head is *retired* when a commit drops records that it covers. An object of the horizon's
-//! generation or an earlier one is garbage unless the horizon or the current manifest lists it.
+//! A head is *retired* when a commit drops records that it covers. The *horizon* is the oldest
+//! state that can still be restored: the oldest retired head within the grace period, or the
+//! current head if there is none. An object of the horizon's generation or an earlier one is
+//! garbage unless the horizon's manifest or the current manifest lists it.
 //!
 //! A *block* is an object with records. An *inventory* is all the objects that one manifest lists.
 //! `check_claim` fails if another copy of the cluster has taken the bucket over.
@@ -69,7 +70,8 @@ pub(super) async fn sweep(
         None => Some((generation, ids(&current))),
     };
     let mut is_deferred = false;
-    // If the horizon's index is lost, nothing is deleted until that head expires too.
+    // If the horizon's manifest is lost, it is unknown which objects it needs. Nothing is then
+    // deleted until the grace period of the horizon's head is over.
     if let Some((horizon, mut live)) = horizon {
         live.extend(ids(&current));
         let mut garbage = Vec::from_iter(listed.keys().cloned());
@@ -151,8 +153,8 @@ pub(super) async fn remove_old_heads(
         return Ok(());
     }
     tier.check_claim().await?;
-    // If tiering was turned off, the last head is retired here, because turning it off does not
-    // touch the bucket. It is retired even without a grace period, because only its manifest lists
+    // Turning tiering off does not touch the bucket, so the partition's last head is retired here
+    // instead. That is done even without a grace period, because only that head's manifest lists
     // the attached objects that are still to be deleted.
     if bounds.pointer().is_none()
         && let Some(last) = heads::newest(store, home, *index).await?

@@ -1,5 +1,5 @@
 //! Proposes a `Commit` to the cluster metadata when a leader on this node is ready to commit
-//! records of an older leader epoch (decision 010).
+//! records that are at least two leader epochs old (decision 010).
 //!
 //! That entry replaces Raft's no-op entry: it tells later elections that the newer epoch committed
 //! those records. Until the metadata has the entry, the leader *withholds* the commit, which means

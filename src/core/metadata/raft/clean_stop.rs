@@ -1,6 +1,6 @@
-//! The file in which a Raft member records that it stopped cleanly (decision 021). It shows the
-//! next start that the directory is not a copy of a running member, which could lack later votes
-//! and entries.
+//! The file in which a Raft member records that it stopped cleanly (decision 021). At the next
+//! start, the file proves that the directory was not copied while the member ran. Such a copy could
+//! lack the votes and entries that the member stored afterwards.
 //!
 //! Invariant: the record is the last write of a run of the process, and the next run removes it
 //! before it votes or appends. A copy of a running member therefore has none.
@@ -23,8 +23,8 @@ use std::sync::Arc;
 /// After a clean stop, `fresh_term` skips one Raft term for each interval of this length that has
 /// passed since the stop.
 const SKIPPED_TERM_MS: u64 = 500;
-/// The most terms that are skipped at that rate, which is reached after six days. Beyond it, up to
-/// as many more are skipped, growing with the square root of the time.
+/// The most terms that are skipped at one per `SKIPPED_TERM_MS`, which takes six days. After that,
+/// the skip grows only with the square root of the further time, up to twice this number in all.
 const SKIPPED_TERMS_MAX: u64 = 1 << 20;
 
 const FILE: &str = "stopped";
@@ -50,9 +50,9 @@ impl CleanStop {
     }
 
     /// The record to write when a run stops that found `previous` at its start. `is_cold` means
-    /// that the run has neither led nor caught up with a leader. It then only updates `previous`,
-    /// if there was one, because a start and a stop would otherwise turn any old copy into a
-    /// trusted one.
+    /// that the run has neither led nor caught up with a leader. A cold run creates no record, and
+    /// only updates the term and last entry in `previous`. Otherwise, starting and stopping an
+    /// outdated copy of the directory would give that copy a record, and so make it trusted.
     pub(super) fn next(
         previous: Option<Self>,
         is_cold: bool,
@@ -85,10 +85,12 @@ impl CleanStop {
         ]
     }
 
-    /// The term to which a candidate skips when another member is absent. It grows with the time
-    /// since the stop. If this directory was restored from a backup, an earlier run may have
-    /// started from the same record. The later start gets a higher term, so that the absent member
-    /// can tell the entries of the two runs apart.
+    /// The term to which a candidate skips when another member is absent.
+    ///
+    /// If this directory was restored from a backup, an earlier run may have started from the same
+    /// record, and the absent member may hold that run's entries. If both runs used the same term,
+    /// Raft would take their different entries for equal. The term therefore grows with the time
+    /// since the stop, so that the later run gets a higher one.
     pub(super) fn fresh_term(self, now: TimestampMs) -> u64 {
         let steps = now.0.abs_diff(self.at.0) / SKIPPED_TERM_MS;
         // There are only 2^31 terms, which a wrong clock must not use up.

@@ -34,8 +34,8 @@ pub(super) fn allocate(
 /// How many ids to skip before the next block, chosen pseudo-randomly. A producer can outlive a
 /// cluster that is recreated or restored. It must not share its id with a new producer, or the
 /// batches of one would be taken for duplicates of the other's. The gap depends on the broker's
-/// incarnation id (`process`), which is new at each start. All other inputs would repeat after a
-/// snapshot is restored.
+/// incarnation id (`process`), which is new at each start. A gap that depended only on the metadata
+/// would repeat after that metadata is restored from a backup.
 fn gap(state: &State, process: IncarnationId) -> i64 {
     // Raft entries of old metadata versions must still allocate consecutive blocks.
     if state.old_rules().has(OldRule::ProducerIdsConsecutive) {

@@ -73,8 +73,9 @@ impl LogTrust {
         self.missed_election
     }
 
-    /// The offsets among which the leader of `epoch` withholds commits. `recorded` is the last
-    /// commit that the metadata has recorded.
+    /// The range of offsets whose commit the leader of `epoch` must withhold. Its records are at
+    /// least two leader epochs old, and the metadata has no commit for them yet. `recorded` is the
+    /// last commit that the metadata has recorded.
     pub(super) fn barrier(
         &self,
         log: &Log,
@@ -89,8 +90,9 @@ impl LogTrust {
     }
 
     /// Whether recovery left only corrupt ranges at `offsets`, and no file proves their leader
-    /// epochs. Such holes hide the epochs that began in them, so even a leader that has those
-    /// records reports a divergence.
+    /// epochs. This replica then does not know of the epochs that began in those holes. Its leader
+    /// may report a divergence even though the leader has the records, so truncating these offsets
+    /// does not count as a loss.
     pub(super) fn has_only_holes(&self, log: &Log, offsets: Range<Offset>) -> bool {
         self.was_corrupt
             && self.was_recovered(offsets.start)
@@ -98,9 +100,10 @@ impl LogTrust {
             && spawn::in_place(|| log.corrupt_ranges().is_corrupt_throughout(offsets))
     }
 
-    /// The start of a corrupt range that keeps this leader from checking a follower's log. That is
-    /// so if the range is followed by a newer epoch than the follower's, and no file proves where
-    /// that epoch began.
+    /// Returns the start of a corrupt range that keeps this leader from checking a follower's log
+    /// for divergence. The check needs the offset at which the follower's last epoch ends. That
+    /// offset is unknown if a corrupt range lies just before the next epoch's records, and no file
+    /// proves where that epoch began.
     pub(super) fn hidden_epoch(&self, log: &Log, claim: &FetchClaim) -> Option<Offset> {
         if !claim.last_epoch.is_known() || Mutant::HiddenEpochIgnored.is_active() {
             return None;
@@ -112,7 +115,8 @@ impl LogTrust {
         let hole = log.corrupt_ranges().holes().filter(|hole| hole.upto > proven).find(|hole| {
             hole.upto == newer || (hole.from == newer && newer == log.log_start_offset())
         });
-        // `reported` is where corruption was reported that a scrub has yet to locate.
+        // `reported` is an offset at which corruption was noticed. A scrub, which rereads the log,
+        // has yet to find its exact range.
         let reported = log.ledger().reported().filter(|at| *at < newer && newer > proven);
         let mut from = hole.map(|hole| hole.from).or(reported)?;
         // A hole never crosses a segment's end, so one corrupt range can consist of several holes.

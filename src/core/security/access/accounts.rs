@@ -1,7 +1,8 @@
 //! Distinguishes a user whose password has changed from one who was deleted and created again.
 //!
 //! A client's logged-in session survives a new password, but not a deletion. A node may apply a
-//! deletion and a creation at once, so the credentials alone cannot tell the two apart.
+//! user's deletion and re-creation in one step. Comparing the credentials before and after that
+//! step would show only what looks like a new password.
 
 use rpds::RedBlackTreeMapSync as Map;
 use std::hash::{Hash, Hasher};

@@ -10,8 +10,8 @@ pub(crate) enum Layout {
     /// that it finds, but neither creates nor expects them. The metadata's log and the offline
     /// tools use this, because another release may open their directory next.
     Basic,
-    /// The layout of a running node's partitions. It adds the write-ahead log, and the files that
-    /// verify fields without a checksum in Kafka's formats. The `VersionGate` says whether the
-    /// cluster's metadata version allows the newest formats.
+    /// The layout of a running node's partitions. It adds the write-ahead log, and files that
+    /// detect corruption of the fields which no checksum covers in Kafka's formats. The
+    /// `VersionGate` says whether the cluster's metadata version allows the newest formats.
     Full(VersionGate),
 }

@@ -65,8 +65,9 @@ impl CompactionProgress {
         self.tombstones_removed_below
     }
 
-    /// Returns an upper bound for the offsets of the tombstones that could expire, if compaction
-    /// may only remove those below the offset `horizon`. The bound is at most `horizon`.
+    /// Returns an offset, at most `horizon`, that is above every kept tombstone below `horizon`.
+    /// Unlike a delete horizon, this `horizon` is not a time. It is the offset below which
+    /// compaction may remove tombstones.
     pub fn tombstones_below(&self, horizon: Offset) -> Offset {
         self.delete_horizons.tombstones_below(horizon)
     }

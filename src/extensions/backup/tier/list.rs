@@ -64,8 +64,9 @@ async fn list_unboxed(
     let cluster = tier.only_source().await?;
     let skipped = |name: &str| meter.warn(format!("{name} is corrupt, and was skipped"));
     let catalog = Catalog::newest(tier.store.bucket(), cluster, skipped).await?.unwrap_or_default();
-    // A head is an object that describes one partition's uploaded records. A retired head is the
-    // last one before records were dropped, and is kept while they can still be restored.
+    // A head is an object that describes one partition's uploaded records. When records are
+    // deleted, the last head that covers them is *retired*: it is kept for as long as those records
+    // can be restored.
     let mut heads = heads::all(&tier.store, cluster).await.map_err(|error| tier.failed(error))?;
     let past = BucketHistory::read(tier, cluster, Some(&catalog), filter, meter).await?;
     let retired = past.last_heads(&tier.store, &heads).await.map_err(|error| tier.failed(error))?;
@@ -113,8 +114,9 @@ struct LastState<'a> {
     offsets: i64,
 }
 
-/// Selects the topics that were created before the catalog (the bucket's description of the
-/// cluster) was taken, and that it no longer lists.
+/// Selects the deleted topics, which are those that the catalog (the bucket's description of the
+/// cluster) does not list. A topic that was created after the catalog was taken is left out,
+/// because the catalog could not list it yet.
 fn deleted(catalog: &Catalog, topics: &BTreeMap<TopicId, LastState<'_>>) -> Vec<DeletedTopic> {
     let mut rows = Vec::new();
     for (id, &LastState { facts, at_ms, offsets }) in topics {

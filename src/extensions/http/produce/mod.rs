@@ -7,7 +7,8 @@
 //!
 //! Invariants:
 //! - Nothing is sent until every record has passed the checks that the topic's settings imply.
-//! - A batch is retried only under its first producer id and sequence, so it is stored once.
+//! - Every retry of a batch has the producer id and sequence of its first attempt, so the leader
+//!   stores the batch only once.
 //! - A request's records reach each partition in their order. After one fails, the later records of
 //!   that partition are not sent.
 

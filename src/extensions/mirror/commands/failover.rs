@@ -13,7 +13,8 @@ use purlin_metadata::state::mirror::{Intake, NoteKind};
 pub(crate) async fn record_gaps(task: &Task, patterns: &[String]) -> Result<()> {
     let image = task.node.image();
     let mirror = task.mirror(&image)?;
-    // A closed intake means that the whole mirror has already been promoted.
+    // `intake` says whether the mirror takes on new topics. It is `Closed` once the whole mirror
+    // has been promoted.
     if mirror.intake == Intake::Closed {
         return Ok(());
     }

@@ -34,8 +34,8 @@ pub(crate) struct Slot {
     name: Str,
     /// The id of the source's topic that is copied. It is zero until it is known.
     source_id: TopicId,
-    /// The topic id that the source lists. It is zero while the source lists no id, as some brokers
-    /// do while its `inter.broker.protocol.version` is being raised.
+    /// The topic id that the source lists. It is zero while the source lists no id. Some of a
+    /// source's brokers list none while its `inter.broker.protocol.version` is being raised.
     listed_id: TopicId,
     /// The partition's leader at the source, with its leader epoch.
     route: Option<(NodeId, LeaderEpoch)>,
@@ -123,8 +123,10 @@ impl Slot {
                 self.route = partition.leader.zip(Some(partition.leader_epoch))
             }
             Ok(_) => self.fail(&Error("the source's partition has no leader".to_owned())),
-            // The source's topic has another id. The copy stops only once that has persisted up to
-            // the longest backoff, because a broker with old metadata may list an earlier topic.
+            // The source lists a topic of this name with another id. The topic may have been
+            // recreated, or a broker with old metadata may still list its predecessor. So the copy
+            // stops only if the retries keep getting this error until the backoff reaches
+            // `BACKOFF_MAX`.
             Err(Error(cause))
                 if topics.contains_key(&*self.name)
                     && self.backoff == BACKOFF_MAX
@@ -163,8 +165,9 @@ impl Slot {
         let (_, current_leader_epoch) = self.route.filter(|_| self.awaited.is_none())?;
         let index = self.partition.topic_partition().partition.0;
         let mut row = fetch_row(index, current_leader_epoch, fetch_offset, PARTITION_BYTES_MAX);
-        // The last fetched epoch is left out if it is newer than the source's, as after the source
-        // was rolled back. The comparison of the last batch then detects any divergence.
+        // The last fetched epoch is left out if it is newer than the source's leader epoch, as
+        // after the source was rolled back. Divergence is still detected, because the `Follower`
+        // also compares the copy's last batch with the source's.
         if last_epoch <= current_leader_epoch {
             row.last_fetched_epoch = last_epoch;
         }

@@ -1,6 +1,6 @@
 //! Copies users' memberships of ACL groups from a Purlin source. As with ACLs, the mirror removes
-//! only the memberships that it has added itself. If the source revokes any other, the mirror only
-//! reports that.
+//! only the memberships that it has added itself. If the source revokes a membership that was added
+//! here by someone else, the mirror keeps it and reports the difference.
 //!
 //! The mirror's readiness report lists what still differs from the source. An `Item` is one line of
 //! it, and a *gap* is an item that the source has and this cluster lacks. `Notes` are maps that the
@@ -35,8 +35,9 @@ pub(crate) async fn read(
     }
 }
 
-/// Returns the memberships that the source's own mirror of this name has copied from this cluster.
-/// They are needed for a failback, which reverses the direction of mirroring.
+/// Serves a failback, which reverses the direction of mirroring. Before the failback, the present
+/// source had a mirror of this name that copied from this cluster. Returns the memberships that
+/// that mirror added there.
 pub(crate) async fn added_by(source: &Source, mirror: &str) -> Result<Notes> {
     // The command is not sent to a source without memberships, which may be an older release that
     // does not know it.

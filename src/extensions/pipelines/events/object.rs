@@ -32,7 +32,8 @@ impl<'a> Object<'a> {
         string(self.get(name)?)
     }
 
-    /// A number above 0. Decoded Protobuf has large numbers in quotes, and 0 for an absent one.
+    /// The member `name`, if it is a number above 0. The number may be in quotes, and 0 counts as
+    /// absent, because decoded Protobuf writes large and absent numbers in these ways.
     pub(super) fn positive(&self, name: &str) -> Option<u64> {
         self.get(name)?.get().trim_matches('"').parse().ok().filter(|number| *number > 0)
     }

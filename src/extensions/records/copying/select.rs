@@ -78,8 +78,8 @@ pub fn select(bytes: &[u8], saved: Offset, wanted: Range<Offset>) -> Result<Sele
 }
 
 /// Checks saved batches, which must lie within `offsets`, and advances `offsets.start` past them.
-/// Returns the number of bytes before the first bad or incomplete batch, or an error if that is the
-/// very first.
+/// Stops at a bad or incomplete batch, and returns the number of bytes before it. Fails if `bytes`
+/// does not start with a valid batch.
 pub fn check(bytes: &[u8], offsets: &mut Range<Offset>) -> Result<usize, BatchError> {
     let mut size = 0;
     loop {

@@ -58,13 +58,14 @@ pub fn compile(code: &str, variables: &[&'static str]) -> Result<Compiled, Strin
 }
 
 /// Returns the candidates for a program's body: the whole text, and what follows each semicolon.
-/// This skips a `module` header, which has no effect and ends at a semicolon.
+/// Callers take the first candidate that parses. That skips a `module` header, which has no effect
+/// and ends at a semicolon.
 fn bodies(code: &str) -> impl Iterator<Item = &str> {
     [code].into_iter().chain(code.match_indices(';').map(|(at, _)| &code[at + 1..]))
 }
 
-/// Returns the constant names in a valid program that it may use to look up columns, in a table's
-/// row or in a database's change event.
+/// Returns the literal names by which a valid program may look up columns. The columns may be those
+/// of a table's row, or of a database's change event.
 pub fn member_names(code: &str) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     if let Some(mut body) = bodies(code).find_map(|body| load::parse(body, |parser| parser.term()))

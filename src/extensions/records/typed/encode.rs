@@ -67,8 +67,8 @@ impl Encoder {
     }
 
     /// Encodes a key or a value. If JSON input does not fit the schema, two other readings are
-    /// tried: a string's content as JSON, and a key's bare text as a string. The error names the
-    /// field and the cause.
+    /// tried. If the input is a JSON string, its content is parsed as JSON. If it is a key without
+    /// quotes, it is taken as a string. The error names the field and the cause.
     pub fn encode(
         &self,
         part: Part,

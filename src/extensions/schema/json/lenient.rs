@@ -1,9 +1,10 @@
 //! Removes malformed keywords that never had an effect from a JSON Schema, so that a schema which
 //! the registry already stores still compiles.
 //!
-//! Checking a schema against its meta-schema misses the parts that only a `$ref` reaches. So a
-//! schema with such keywords may have been registered by a validator that ignored them, and it must
-//! go on accepting and refusing the same values.
+//! Checking a schema against its meta-schema misses the parts that only a `$ref` reaches. A schema
+//! with malformed keywords in those parts may thus have been registered, and used with a validator
+//! that ignored them. Removing the keywords lets the schema accept and refuse the same values as
+//! before.
 
 use super::walk;
 use jsonschema::Draft;

@@ -25,8 +25,9 @@ pub(super) const TREE_BYTES_PER_BYTE_MAX: usize = (MESSAGE_BYTES + VALUE_BYTES) 
 pub(super) struct WalkSummary {
     /// An estimate of the memory that decoding takes.
     pub(super) tree_bytes: usize,
-    /// Whether a message lacked a required field. Another occurrence of that message, which
-    /// decoding merges with it, may still have the field.
+    /// Whether a message lacked a required field. That is not yet an error: Protobuf merges
+    /// repeated occurrences of a singular message field, and another occurrence may supply the
+    /// missing field.
     pub(super) may_be_incomplete: bool,
     pub(super) has_unknown_fields: bool,
 }

@@ -1,10 +1,10 @@
 //! Numbered commits in a directory: the writer that creates `vN` has committed on top of `vN-1`.
 //! The *base* is the version that was last read or written, on which the next commit builds.
 //!
-//! Old versions are deleted, so a writer that was paused can create one of them again, and its
-//! write succeeds although others have committed since. The highest version is never deleted, and
-//! reveals that. So a version is a valid commit, for its writer and for a reader, only if a later
-//! listing shows no higher one.
+//! Old versions are deleted. A writer that was paused for long can therefore create a `vN` that has
+//! existed before, and its write succeeds although others have committed far beyond it. The highest
+//! version is never deleted, so a listing of the directory exposes such a stale write. Writers and
+//! readers thus trust a version only if a listing made afterwards shows no higher one.
 
 use super::instance::dropped_error;
 use super::{Bug, WriterInstance};
@@ -20,9 +20,9 @@ pub(crate) const VERSIONS_KEPT: u64 = 100;
 /// How often a reader lists the versions before it gives up, if a writer keeps adding more.
 const LISTINGS_MAX: usize = 50;
 
-/// How many conditional writes must all overwrite the probe file before a store is refused. A
-/// single write can succeed even on a store with working conditional writes, if another instance
-/// has deleted the file.
+/// A store is refused if this many create-if-absent writes of the probe file all succeed. On a
+/// working store the second write normally fails, but it can succeed if another instance has just
+/// deleted the file.
 const PROBES: usize = 5;
 
 /// The name of the file with which the store's conditional writes are tested.
@@ -133,8 +133,8 @@ impl Versions {
             return Ok(false);
         };
         // If the base has vanished, the table was dropped. A listing is not atomic and may miss a
-        // file, so a listing that lacks the base is repeated once. `is_trusted` is a bug that tests
-        // plant on purpose.
+        // file, so a listing that lacks the base is repeated once. `is_trusted` is true only if a
+        // test has planted the bug that skips these checks.
         for _ in 0..2 {
             let is_trusted = Bug::TrustRecreatedVersion.is_planted();
             if self.highest().await? != number && !is_trusted {

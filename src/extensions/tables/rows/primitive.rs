@@ -10,7 +10,8 @@ use purlin_schema::{Guid, Shape, Temporal, parse_boolean, parse_float, parse_uns
 
 const DAY_MICROS: i128 = 86_400_000_000;
 
-/// What a record's schema adds to a column's type about how to read a value.
+/// How a JSON value is read for a column. That depends on the field's type in the record's schema,
+/// as well as on the column's type.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ParseMode {
     /// The column's type alone decides how the value is read.

@@ -127,9 +127,9 @@ fn parse_columns(settings: &mut Settings<'_>) -> Result<Vec<Field>, Error> {
     Ok(columns)
 }
 
-/// Reads `properties`, and validates those that the sink obeys. They are validated now because they
-/// apply only to a new table, so correcting a mistake in the pipeline file later would have no
-/// effect.
+/// Reads `properties`, and validates those that the sink obeys. The properties are set only when
+/// the table is created. A mistake must be caught before that, because correcting the pipeline file
+/// afterwards would not change the table.
 pub(super) fn parse_properties(
     settings: &mut Settings<'_>,
 ) -> Result<BTreeMap<String, String>, Error> {

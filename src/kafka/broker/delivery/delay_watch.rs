@@ -5,7 +5,8 @@
 //! batches. So unless the group enables delays explicitly in its config, that tracking starts only
 //! at the first batch that has the delay header.
 //!
-//! Invariant: until then, no batch is offered to a member before it was searched for the header.
+//! Invariant: as long as that tracking is off, each batch is searched for the header before it is
+//! offered to a member.
 
 use purlin_base::types::Offset;
 use purlin_metadata::state::configs::share::ShareSettings;

@@ -16,7 +16,8 @@ use std::collections::BTreeMap;
 /// and for as many again that tools have asked about.
 const ENTRIES_MAX: usize = 2 * GROUP_LAG_OFFSETS_MAX;
 
-/// The result of one read of the log, with the log's offsets that show when it is outdated.
+/// The result of one read of the log. It keeps the log's offsets from the time of the read, so that
+/// `is_valid_for` can tell whether the result is outdated.
 #[derive(Debug)]
 struct Entry {
     /// The record that the read found, if any.

@@ -10,8 +10,8 @@ const DISK_RECOVERY_MS_MIN: u64 = 2_000;
 /// The limit of that doubling. A disk that stays healthy this long starts again from the minimum.
 const DISK_RECOVERY_MS_MAX: u64 = 60_000;
 
-/// Free bytes beyond `DISK_RESERVE_BYTES`, the level at which writes stop, that a full disk needs
-/// to count as healthy.
+/// Writes stop when the free space falls to `DISK_RESERVE_BYTES`. A full disk counts as healthy
+/// again only once it has this many more bytes free.
 const DISK_HEADROOM_BYTES: u64 = 8 * 1024 * 1024;
 
 /// What the disk did since the previous observation.

@@ -17,7 +17,7 @@ const VERSION: u8 = 1;
 /// The file's content.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ReplicaCheckpoint {
-    /// The registration of the process that wrote it.
+    /// The broker epoch of the process that wrote the file.
     pub(super) broker_epoch: BrokerEpoch,
     pub(super) rows: BTreeMap<TopicPartition, CheckpointRow>,
 }
@@ -25,7 +25,8 @@ pub(super) struct ReplicaCheckpoint {
 /// What the checkpoints say of one partition.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct CheckpointRow {
-    /// `None` for offsets from the text files, which only name the partition.
+    /// The topic's id. It is `None` if the row was read from Kafka's text checkpoints, which
+    /// identify a topic only by its name.
     pub(super) topic_id: Option<TopicId>,
     /// The offset below which all records were flushed to disk (Kafka's recovery point).
     pub(super) flushed: Option<Offset>,

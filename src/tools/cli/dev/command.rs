@@ -27,7 +27,8 @@ const REMOVED_VARIABLES: [&str; 6] = [
 ];
 
 /// The environment variable by which the watchdog, a shell that cleans up after `dev`, finds the
-/// command's descendants. They may leave its process group, as `timeout` does.
+/// command's descendants. The process group is not enough for that, because a descendant such as
+/// `timeout` may leave it.
 const RUN_VARIABLE: &str = "PURLIN_DEV_RUN";
 
 /// How long the watchdog may take to clean up before its process group is killed.
@@ -82,7 +83,8 @@ pub(super) async fn first_exit(children: &mut [Child]) -> io::Result<(usize, Exi
 pub(super) struct Command {
     child: Child,
     /// The process that leads the command's process group, and ends the command if `dev` is killed.
-    /// It is absent in the foreground, where the command stays in our group to read the terminal.
+    /// It is absent if `dev` runs in the terminal's foreground, because the command must then stay
+    /// in the process group of `dev` to read from the terminal.
     watchdog: Option<Child>,
 }
 

@@ -2,9 +2,11 @@
 //! rollback or an Argo CD sync. A pod is surplus if its ordinal is beyond the size that the
 //! StatefulSet is about to get.
 //!
-//! Those tools delete the external Service of a pod at once, while its node may still have the only
-//! replica of a partition. If the cluster is broken, the job fails only if a surplus pod still runs
-//! a node, since the rollback may be what repairs the cluster.
+//! Helm and Argo CD delete a surplus pod's external Service at once. Its node may still have the
+//! only replica of a partition, so the node has to be removed from the cluster beforehand.
+//!
+//! A failure of this job blocks the rollback, which may be just what would repair a broken cluster.
+//! So if the cluster is broken, the job fails only if a surplus pod still runs a node.
 
 use super::can_stop::StopGuard;
 use super::pre_stop::SurplusPods;

@@ -102,7 +102,8 @@ pub enum Action {
     Read(Register, Option<u64>),
     /// The high watermark of a key is asked for.
     Watermark(Watermark),
-    /// A fault begins or ends, or the run records an observation in the same form.
+    /// A fault begins or ends. The run also uses this variant for entries that are not faults, such
+    /// as notes for its report, and marks them by `Fault::name`.
     Fault(Fault),
 }
 
@@ -142,7 +143,8 @@ pub struct Offsets {
 pub struct Register {
     /// Its name, such as a topic's setting.
     pub name: String,
-    /// The node that was read, which may lag. `None` means that the read must be up to date.
+    /// The node whose local copy was read. That copy may lag, so the read may return an older
+    /// value. With `None`, the read must return the latest value.
     pub node: Option<i32>,
 }
 

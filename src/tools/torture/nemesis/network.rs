@@ -21,8 +21,9 @@ fn random_partition_kind(count: usize, rng: &mut Seeded) -> FaultKind {
 }
 
 impl Testbed {
-    /// Splits the network around `target_node`, and describes how. Returns `None` if it needs a
-    /// leader other than the controller and finds none.
+    /// Splits the network around `target_node`, and describes how. The form `PartitionController`
+    /// instead cuts the link between a partition leader and the controller, and returns `None` if
+    /// it finds no leader on another node than the controller.
     pub(super) async fn split(
         &mut self,
         kind: FaultKind,

@@ -1,8 +1,9 @@
 //! Idempotent producers with several batches in flight, which react to errors as librdkafka does.
 //!
 //! - An acknowledgement also acknowledges every earlier batch.
-//! - OUT_OF_ORDER_SEQUENCE_NUMBER behind a failed batch bumps the epoch, and the unacknowledged
-//!   batches are numbered from 0 again. For the oldest batch it is fatal.
+//! - If a batch gets OUT_OF_ORDER_SEQUENCE_NUMBER after an earlier one has failed, the producer
+//!   bumps its epoch, and numbers the unacknowledged batches from 0 again. If the oldest
+//!   unacknowledged batch gets that error, the producer ends.
 //!
 //! A burst is the set of batches that are in flight together. The torture run's history records it
 //! as one operation, so the usual checks find its duplicated, lost and reordered records.

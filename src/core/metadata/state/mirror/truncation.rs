@@ -14,8 +14,8 @@ pub fn splits_tier(bounds: LogBounds, end: Offset) -> bool {
 }
 
 /// The bounds after a truncation to `end`. If the tier has records on both sides of `end`,
-/// `shorter` must locate a manifest of the next generation that ends at `end`. Otherwise the result
-/// is `None`.
+/// `shorter` must locate a manifest of the next generation that ends at `end`. The result is `None`
+/// if such a manifest is needed and `shorter` does not locate one.
 pub(super) fn truncated(
     bounds: LogBounds,
     end: Offset,

@@ -22,8 +22,9 @@
 //!                                                                   and records any Risk
 //! ```
 //!
-//! Applying [`ElectRecovered`] only checks for conflicts, so the ranking and the waits of
-//! [`Recovery`] can change between releases.
+//! The controller alone chooses the leader. A node that applies [`ElectRecovered`] does not repeat
+//! that choice, and only checks for conflicts with its state. The ranking and the waits of
+//! [`Recovery`] can therefore change between releases without making the nodes' states differ.
 //!
 //! Invariant: [`LogReports`] count only in the leaderless epoch in which they were made. No replica
 //! appends or truncates in that epoch.

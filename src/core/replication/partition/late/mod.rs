@@ -5,17 +5,17 @@
 //! for good, and never reads the response. Three rules follow:
 //!
 //! - Once the producer has used a newer connection, an older one is [`LateRequest::Superseded`].
-//! - Where this node may not have seen the newer connection, it refuses a request until the client
-//!   repeats it, which only a live client does. Until then the request is
-//!   [`LateRequest::Unproven`]. The first offset commit after an abort must be repeated in the same
-//!   way.
-//! - If the first write after an abort was late all the same, the producer's real first write has
-//!   different contents. The real write is refused as [`LateRequest::Contradicted`], so the
-//!   transaction cannot commit.
+//! - If the producer may have used a newer connection without this node seeing it, the node refuses
+//!   the request as [`LateRequest::Unproven`], and accepts it when the client repeats it. A late
+//!   request is never repeated, because nobody reads the refusal. The first offset commit after an
+//!   abort must be repeated in the same way.
+//! - A late write of an aborted transaction may still be accepted as the first write of the next
+//!   one. That shows when the producer's real first write arrives with different contents. The real
+//!   write is refused as [`LateRequest::Contradicted`], so the transaction cannot commit.
 //!
-//! In version 2, the epoch fences earlier transactions, and sequences order the batches of one.
-//! Offset commits have no sequence, so the first two rules keep a late copy from undoing a later
-//! commit.
+//! In transaction version 2, each transaction has a new epoch, which fences the requests of earlier
+//! transactions. Sequence numbers order the batches within a transaction. Offset commits have no
+//! sequence, so the first two rules keep a late copy from undoing a later commit.
 //!
 //! Each coordinator shard and each partition validates its own requests, so a client may use
 //! several connections to one node. The rules are pure functions. Only [`Connection`] and
@@ -58,8 +58,9 @@ pub struct Sender {
     pub confirmed: Moment,
 }
 
-/// Refuses a request until its client repeats it, if the client has not been known to be alive
-/// since some moment. A late request is never repeated, because its connection is abandoned.
+/// *Challenges* a client that has shown no sign of life since the moment `before`: its request is
+/// refused until the client repeats it. A late request is never repeated, because its connection is
+/// abandoned.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RetryChallenge {
     /// A client that was last known to be alive before this moment is challenged.

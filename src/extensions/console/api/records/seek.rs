@@ -20,7 +20,8 @@ pub(super) enum Seek {
     After(Cursor),
     /// Backward from a cursor.
     Before(Cursor),
-    /// Backward from the end, but not past the cursor.
+    /// The newest records, read backward from the log end. The cursor, which may be empty, has the
+    /// lowest offset to read in each partition.
     Latest(Cursor),
 }
 

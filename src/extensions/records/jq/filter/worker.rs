@@ -1,9 +1,10 @@
 //! The child process that runs a jq filter on records, and the messages that it understands.
 //!
 //! The parent's first message is the filter's source. After that, an empty request asks for the
-//! outcome of compiling it. Any other request has a flag, followed by records. The flag asks for a
-//! warning if the filter uses text that was probably meant as a number. The response has a result
-//! for one or more of the records, in order.
+//! outcome of compiling it. Any other request has a flag, followed by records. If the flag is set,
+//! the worker warns when the filter uses text that was probably meant as a number. The response has
+//! the results in the order of the records. It may cover only the first few records, but always at
+//! least one.
 
 use super::prefilter::Prefilter;
 use super::{FilterOutcome, json};

@@ -6,11 +6,12 @@ use jaq_json::{Num, Val};
 use jaq_std::ValT as _;
 use std::cmp::Ordering;
 
-/// Digits after the point, or zeros before it, beyond which arithmetic rounds to a double.
+/// The most digits after the point, or zeros that an exponent adds before it, for which arithmetic
+/// is exact. A number with more is rounded to a double.
 const EXACT_SCALE_MAX: u64 = 20_000;
 
 /// Whether text spells a decimal number, such as `12.30`, `-.5`, `007` or `1e-05`. `5.` does not
-/// count, because programs join it to more digits.
+/// count, because it is usually part of a text that the program is building, as in `.a + "." + .b`.
 pub(in crate::jq) fn is_numeric_text(text: &[u8]) -> bool {
     let count = |part: &[u8]| part.iter().take_while(|byte| byte.is_ascii_digit()).count();
     let whole = count(unsigned(text));

@@ -1,12 +1,14 @@
 //! Which commits a member of a consumer group or a streams group may make (KIP-1251).
 //!
 //! A heartbeat raises the member's epoch while its commits are in flight, so a commit with an older
-//! epoch is valid for partitions that the member has owned ever since that epoch. The epoch cannot
-//! tell such a commit from one that the network has delayed, so two more rules protect the offsets:
+//! epoch is valid for partitions that the member has owned ever since that epoch. A stale commit
+//! that the network has delayed has an older epoch too, and could undo a newer commit. Two more
+//! rules prevent that:
 //!
-//! - Only the current epoch moves an offset back.
-//! - After such a rewind, the partition counts as held since that epoch, which refuses older
-//!   commits.
+//! - Outside a transaction, only a commit with the current epoch may move an offset back (a
+//!   *rewind*).
+//! - After a rewind, the member counts as having owned the partition only since the rewind's epoch.
+//!   Commits with an older epoch are thus refused, and cannot undo the rewind.
 
 use super::pending::PendingOffsets;
 use super::store::{Store, may_be_same_topic};
@@ -88,8 +90,9 @@ impl<'a> CommitClaim<'a> {
             Ordering::Equal => {
                 !is_revoking || rows.all(|row| !row.is_rewind || since(row).is_some())
             }
-            // With an older epoch, only a transactional commit may rewind. A transaction fences its
-            // own late requests, and its producer may still use an old member epoch.
+            // With an older epoch, only a transactional commit may rewind. Its producer may not
+            // know the new member epoch yet, and delayed transactional commits are refused by the
+            // transaction's own checks.
             Ordering::Less => rows.all(|row| {
                 (self.is_transactional || !row.is_rewind)
                     && since(row).is_some_and(|since| since <= self.epoch)

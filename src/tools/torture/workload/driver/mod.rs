@@ -1,5 +1,6 @@
-//! The Kafka client of the workload `queue`: Purlin's own, or librdkafka (feature `librdkafka`), so
-//! that the same bug in Purlin's client and broker cannot hide itself.
+//! The Kafka client of the workload `queue`: Purlin's own, or librdkafka (feature `librdkafka`). An
+//! independent client finds the bugs that go unnoticed because Purlin's client and broker make the
+//! same mistake.
 //!
 //! A key is the number by which the torture run's history identifies a partition.
 //!

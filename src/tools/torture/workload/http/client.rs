@@ -1,5 +1,5 @@
-//! An HTTP client behind a load balancer that gives each request to the next node. If the run has
-//! a real proxy, every second request goes through that.
+//! An HTTP client that acts like a round-robin load balancer: it sends each request to the next
+//! node. If the run has a real proxy, every second request goes through that.
 
 use purlin_base::env::rng::Seeded;
 use purlin_base::env::sync::Mutex;
@@ -12,7 +12,8 @@ use std::time::Duration;
 /// The timeout for connecting to a node or the proxy.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 
-/// The timeout for a whole response. It also cuts streams at an arbitrary byte.
+/// The timeout for a whole response. It also applies to streamed responses, which it cuts off at an
+/// arbitrary byte.
 const RESPONSE_MAX: Duration = Duration::from_secs(5);
 
 /// A client that abandons a request does so within this many milliseconds.
@@ -129,8 +130,9 @@ impl Client {
         self.parse_body(&self.open(method, path, customize).await?.text().await?)
     }
 
-    /// Parses a JSON body. Behind a proxy a truncated one counts as no response, because nginx uses
-    /// HTTP/1.0, where a body without a length seems whole if its node dies.
+    /// Parses a JSON body. If the run has a proxy, a truncated body counts as no response. nginx
+    /// speaks HTTP/1.0 to the nodes, in which closing the connection ends a body without a length.
+    /// If a node dies while it responds, nginx therefore passes the partial body on as complete.
     pub(super) fn parse_body(&self, text: &str) -> Result<Value, Failure> {
         serde_json::from_str(text).map_err(|error| match error.is_eof() && self.proxy.is_some() {
             true => Failure::NoResponse("the response was truncated".to_owned()),

@@ -13,9 +13,10 @@ use purlin_metadata::state::ConfigChange;
 use purlin_metadata::state::configs::share::DeadLetters;
 use purlin_settings::group::DEAD_LETTER_TOPIC;
 
-/// The author to store for the group's dead letters. A change that sets a new topic, or turns on
-/// copies of the records, is refused unless the caller has the rights for that. Setting the same
-/// topic again makes the caller the author if it has those rights, and otherwise keeps the author.
+/// Returns the author to store for the group's dead letters. A change that sets a new topic, or
+/// turns on copies of the records, makes the caller the author, and is refused if the caller fails
+/// `check`. Setting the same topic again also makes the caller the author. If that caller fails
+/// `check`, the change is accepted and the previous author stays.
 pub(super) async fn author(
     broker: &Broker,
     call: &Call,
