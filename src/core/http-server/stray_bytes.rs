@@ -1,7 +1,7 @@
-//! Detects bytes that follow a request that has neither a length nor chunks.
+//! Detects bytes that follow the head of a request without `Content-Length` or chunked encoding.
 //!
-//! Such a request has no body, so hyper takes them for the start of the next request, and its
-//! handler would never learn that the client has sent more.
+//! Such a request has no body, so hyper takes those bytes for the start of the next request. The
+//! first request's handler would never learn that the client has sent more.
 
 use axum::extract::Request;
 use axum::http::{Method, header};

@@ -14,9 +14,10 @@ const CONTROLLER_SESSION_REDUCTION_MS_MAX: u64 = 300;
 /// Marks that no heartbeat has been confirmed, or that the last response was "fenced".
 const NEVER: i64 = -1;
 
-/// The controller extends a session only if a quorum has confirmed its leadership at most this long
-/// ago. A new controller may have taken over just after that confirmation, and started its own
-/// count of the session then. To be safe, each broker ends its lease this much sooner.
+/// How old a quorum's confirmation of the controller's leadership may be when the controller
+/// extends a session. A new controller may have taken over just after that confirmation, and
+/// started its own count of the session then. That count can be ahead of the broker's by this much,
+/// so each broker shortens its lease by the same amount.
 pub(super) fn confirmation_age_ms_max(session_timeout_ms: u64) -> u64 {
     session_timeout_ms / 10
 }
@@ -69,7 +70,8 @@ impl SessionLease {
         }
     }
 
-    /// The start of a session that this node, as the controller, granted itself at `sent_ms`.
+    /// The time to record for a heartbeat that this node sent at `sent_ms` while it was itself the
+    /// controller. The time is backdated, because the controller's own session is shorter.
     pub(super) fn own_session_start(&self, sent_ms: i64) -> i64 {
         sent_ms - self.own_reduction_ms
     }

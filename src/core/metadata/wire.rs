@@ -1,8 +1,8 @@
 //! Encodes the metadata group's messages as RPC payloads.
 //!
 //! The value travels as the payload's raw bytes, encoded as in the log: behind a version byte, with
-//! integers of variable length. Because the encoding is the same, an entry that fits into the Raft
-//! log also fits into an RPC frame.
+//! integers of variable length. Because the encoding is the same, an entry that is small enough for
+//! the Raft log also fits into an RPC frame.
 
 use super::state::codec::{self, CodecError};
 use bytes::Bytes;

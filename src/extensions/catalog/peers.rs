@@ -42,7 +42,8 @@ pub(super) enum Call {
     /// Resumes the transaction commits that `PauseBeside` has paused. Fails if the pause has
     /// already timed out.
     ResumeCommits(u64, Reply),
-    /// Asks a leader for the offsets of its partitions.
+    /// Asks a leader for the offsets of its partitions. If a point's id is given, the leader keeps
+    /// their records available for that point's upload.
     PollOffsets(Option<u64>, Vec<LedPartition>, Reply<Vec<PolledOffsets>>),
     /// No node sends this. The variant stays because calls are encoded by their position in the
     /// enum.
@@ -61,14 +62,15 @@ pub(super) enum Call {
     /// Asks the keeper where these partitions end in the stored point. It first takes a new point
     /// if one of them ends below its required offset.
     SavedEnds(RequiredOffsets, Reply<Vec<Offset>>),
-    /// Pauses transaction commits in these shards, and waits for those under way, except commits to
-    /// the named topics, which the point leaves out. Returns each shard's end offset, or `None` if
-    /// a commit is stuck.
+    /// Pauses transaction commits in these shards, and waits for the commits that are under way.
+    /// Commits to the named topics are ignored, because the point leaves those topics out. Returns
+    /// each shard's end offset, or `None` if a commit is stuck.
     PauseBeside(u64, Vec<LedPartition>, BTreeSet<String>, Reply<Option<Vec<Offset>>>),
     /// Reads the commits at these offsets of a shard. Returns, for each, the topics and the
     /// partitions of `__consumer_offsets` that it wrote to.
     Ties(LedPartition, Range<Offset>, Reply<ties::Page>),
-    /// Asks a leader to upload its part of a point. Returns `None` while that goes on.
+    /// Asks a leader to upload its partitions' records for a point. Returns `None` while the upload
+    /// is still running.
     Copy(u64, Vec<UploadOrder>, Reply<Option<Vec<UploadResult>>>),
     /// Asks a leader which topics are still uploading for a point.
     Uploading(u64, Reply<Vec<TopicId>>),

@@ -1,4 +1,4 @@
-//! A value that concurrent and closely following requests share.
+//! A short-lived cache of one value, so that requests that arrive close together share one load.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -59,7 +59,8 @@ async fn respond(
     let (start, headers) = read_head(reader).await.ok()?;
     let [method, target, scheme] = &start[..] else { return None };
     let length = read_length(reader, BODY_BYTES_MAX).await.ok()?;
-    // This reservation lasts only while the body is read, because the handler makes its own.
+    // This memory reservation lasts only while the body is read, because the route's handler
+    // reserves memory for the body itself.
     let mut reservation = BodyReservation::default();
     if length > SMALL_BYTES {
         let deadline = Instant::now() + FORWARD_TIMEOUT;

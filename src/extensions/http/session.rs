@@ -1,6 +1,6 @@
 //! The sessions of the HTTP port. A session is a Kafka client that is kept between requests.
-//! Requests share one if they have the same principal, address and user groups from their login
-//! token.
+//! Requests share a session if they have the same principal and address, and their login tokens
+//! list the same user groups.
 
 use crate::session_cache::{Eviction, SessionCache, Slot};
 use crate::states::StateMap;
@@ -38,7 +38,8 @@ impl Session {
         self.states.get()
     }
 
-    /// Another client of the same caller, whose waiting requests do not hold up this one's.
+    /// Connects a second Kafka client for the same caller. It has its own connections, so its long
+    /// polls do not delay the requests of `cluster`.
     pub async fn connect(&self) -> Result<Arc<Cluster>, Error> {
         let options = self.cluster.options();
         let security = self.cluster.security();

@@ -1,9 +1,9 @@
 //! Keeps topics as copies of those of another cluster, at the same offsets.
 //!
-//! On each node, a `copier` fetches records for the partitions that the node leads, and `follower`
-//! decides what to fetch and append. On the controller, a `director` copies everything else in
-//! periodic rounds, and takes topics through a cut-over. Both start from the metadata, so any node
-//! can take over at any step.
+//! On each node, a `copier` fetches records for the partitions that the node leads, and the module
+//! `follower` decides what the copier fetches and appends. On the controller, a `director` copies
+//! everything else in periodic rounds, and takes topics through a cut-over. The copier and the
+//! director both resume from what the metadata records, so any node can take over at any step.
 //!
 //! A cut-over ends the copy and makes the topic writable: a promotion is a planned one, and a
 //! failover an unplanned one. The offset at which a partition's copy ended is its fork. An item is

@@ -33,5 +33,5 @@ pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(90);
 /// The most commands that connect to a source, and the most verifications, that a node runs at
 /// once.
 pub(crate) const JOBS_MAX: usize = 4;
-/// The lag from which a partition whose copying fails is reported as a health finding.
+/// If the copying of a partition fails, a health finding reports that once the lag reaches this.
 pub(crate) const FAILING_MS: i64 = 10_000;

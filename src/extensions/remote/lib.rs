@@ -1,14 +1,15 @@
 //! Defines the objects of a partition's remote tier, and reads them through a cache (decision 080).
 //!
-//! Record batches lie in *blocks*, several to an object. A *manifest* lists a partition's blocks,
-//! the older ones through index pages. The metadata points to the current manifest. Each new
-//! manifest has a higher *generation*, and an object's name has the generation that it was uploaded
-//! for.
+//! Record batches lie in *blocks*, several to an object. A *manifest* lists a partition's blocks.
+//! It names the newer blocks directly, and the older ones through index pages. The metadata points
+//! to the current manifest. Each new manifest has a higher *generation*, and an object's name
+//! includes the generation of the manifest for which it was uploaded.
 //!
 //! Invariants:
 //! - Objects are immutable, and whatever names a block, page or manifest also has its checksum.
-//! - An object joins the log only through the manifest of its own generation. Once that generation
-//!   is committed, an object that the manifest lacks is garbage for good, whoever leads.
+//! - An object becomes part of the log only if the manifest of the object's own generation lists
+//!   it. If that generation is committed without the object, no later leader can add the object, so
+//!   it is garbage.
 //! - A cluster writes only under its own id.
 
 mod block;

@@ -13,7 +13,7 @@ use purlin_security::tls::Pipe;
 use std::io;
 use std::sync::Arc;
 
-/// Opens connections to nodes that act with one caller's session.
+/// Opens connections to nodes. Requests on those connections run with one caller's session.
 struct DelegatingDialer {
     handles: Arc<Handles>,
     /// The caller's identity, and the listener through which it came.

@@ -1,7 +1,8 @@
 //! Records the history of a run, in the order in which things happen.
 //!
-//! Besides clients' operations and faults, a torture run's history holds marks. A mark has the form
-//! of a fault entry, but carries an observation for a checker or the report.
+//! Besides clients' operations and faults, a torture run's history holds marks. A mark carries an
+//! observation for a checker or the report. It is stored as an `Action::Fault`, although no fault
+//! was injected.
 
 use crate::check::NOTE;
 use crate::history::{Action, Fault, Kind, Op, Process, Register, Step};
@@ -107,7 +108,7 @@ impl Recorder {
         self.record_entry(process, Kind::Ok, Action::Read(register, value), None);
     }
 
-    /// Records the beginning or end of a fault, or a mark, which is an entry of the same form.
+    /// Records the beginning or end of a fault, or a mark.
     pub(crate) fn fault(&self, name: &str, what: impl Into<String>, begins: bool) {
         let fault = Fault { name: name.to_owned(), what: what.into(), begins };
         self.record_entry(Process::Nemesis, Kind::Info, Action::Fault(fault), None);
@@ -118,8 +119,9 @@ impl Recorder {
         self.fault(name, serde_json::to_string(event).expect("invariant: plain data"), true);
     }
 
-    /// As [`Self::event`], but written as the end of a fault, which earlier releases ignore. Those
-    /// releases would count a beginning with an unknown name as an injected fault.
+    /// As [`Self::event`], but the entry has `begins` set to false, so that earlier releases ignore
+    /// it when they read the history. If `begins` were true, they would count a mark with an
+    /// unknown name as an injected fault.
     pub(crate) fn background_event(&self, name: &str, event: &impl serde::Serialize) {
         self.fault(name, serde_json::to_string(event).expect("invariant: plain data"), false);
     }

@@ -40,8 +40,8 @@ pub fn raise_limit() -> Option<u64> {
     }
 }
 
-/// Whether a process has this file open for writing. Only those that `/proc` or `lsof` shows to
-/// this user count.
+/// Whether a process has this file open for writing. The search sees only the processes that
+/// `/proc` or `lsof` shows to this user.
 pub fn has_writer(file: &File) -> bool {
     if !is_linux() {
         return open_modes(file)

@@ -1,11 +1,13 @@
 //! When the controller lets a process register in place of another one with the same id.
 //!
-//! A process serves on a lease that ends no later than its session. So it is replaced only once
-//! that session is over, or a probe has shown that the process is gone.
+//! A registered process may keep serving clients until its session ends, even if it cannot reach
+//! the controller. So another process replaces it only once that session is over, or a probe has
+//! shown that it is gone.
 //!
 //! A *session* lasts while the controller receives a process's heartbeats. A *probe* connects to
 //! the registered address to see which process responds. An *incarnation* identifies one start of a
-//! process. The *holder* is registered under the node id now, and the *applicant* asks for it.
+//! process. The *holder* is the process that is registered under the node id now, and the
+//! *applicant* is the process that asks for that id.
 
 use super::Process;
 use purlin_base::types::mutant::Mutant;
@@ -87,8 +89,8 @@ impl Registrations {
         self.in_flight.remove(&node);
     }
 
-    /// Whether a heartbeat of `process` may renew its session. It may not once its successor is
-    /// admitted.
+    /// Whether a heartbeat of `process` may renew its session. The session is not renewed once
+    /// another process has been admitted for the same node id.
     pub fn may_renew(&self, process: Process) -> bool {
         self.in_flight.get(&process.node).is_none_or(|admitted| *admitted == process.incarnation)
             || Mutant::ReplacedSessionRenewed.is_active()

@@ -1,10 +1,10 @@
 //! The format of the Raft vote file that is updated in place, so that a vote takes one sync and
 //! needs no free space.
 //!
-//! Two blocks hold the same two slots, each slot in its own sector and framed with a magic number
-//! and a checksum. A vote overwrites both copies of the older slot, and the highest valid vote
-//! counts. A torn write therefore keeps the previous vote, and one corrupt block keeps the current
-//! one.
+//! The file has two slots for a vote, and stores a copy of both slots in each of its two blocks.
+//! Each copy has its own sector, and is framed with a magic number and a checksum. A vote
+//! overwrites both copies of the older slot, and the highest valid vote counts. A torn write
+//! therefore keeps the previous vote, and one corrupt block keeps the current vote.
 
 use super::super::state::codec;
 use super::checked_file::{self, FileError};

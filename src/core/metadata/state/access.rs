@@ -1,8 +1,9 @@
 //! ACLs, users, the users' memberships in access groups, and quotas: how the metadata holds these
 //! items, and how it stores each as an *access record*.
 //!
-//! A record's value is the change that sets the item. Its key is the change that removes it, which
-//! names the item and holds nothing else.
+//! A record's value is the encoded `Change` that sets the item. The record's key is the encoded
+//! `Change` that would remove the item, because that change identifies the item and holds nothing
+//! else.
 
 use super::codec::{self, CodecError};
 use super::record_format::{RecordChange, VERSION};
@@ -19,8 +20,9 @@ impl State {
         &self.access
     }
 
-    /// Notes which users of this state are the same accounts as in `earlier`. A running node calls
-    /// this when a snapshot replaces `earlier`, because those users may have open sessions.
+    /// Notes which users are the same accounts as in `earlier`, and were not deleted and created
+    /// again under the same name. A running node calls this when a snapshot replaces `earlier`,
+    /// because those users may have open sessions.
     pub(crate) fn continue_accounts(&mut self, earlier: &Self) {
         Arc::make_mut(&mut self.access).carry_over_accounts(&earlier.access);
     }

@@ -1,7 +1,8 @@
 //! The leader epoch at which a topic's partitions start.
 //!
-//! Clients remember epochs by topic name, and ignore metadata with a lower one. Invariant: a topic
-//! starts above every epoch of the deleted topics of its name.
+//! Clients remember leader epochs by topic name, and ignore metadata with a lower epoch. They would
+//! therefore ignore a re-created topic that started at epoch 0 again. Invariant: a topic starts
+//! above every epoch of the deleted topics of its name.
 
 use super::codec::{self, CodecError};
 use super::migration::OldRule;
@@ -21,7 +22,8 @@ const ANY_NAME: &str = "";
 /// Beyond this many entries, those with the lowest epoch are merged into [`ANY_NAME`].
 const NAMES_MAX: usize = 512;
 
-/// For each name of a deleted topic, the lowest leader epoch above those that it used.
+/// Maps the name of each deleted topic to the lowest leader epoch above all epochs that the topic
+/// used.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(super) struct FirstEpochs(Arc<BTreeMap<String, LeaderEpoch>>);
 

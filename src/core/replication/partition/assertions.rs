@@ -1,6 +1,6 @@
-//! Assertions on the replica's offsets and epochs. They stay on in release builds, and run after
-//! each step of the replica's state machine, before its effects are carried out, so a violation
-//! acknowledges nothing and takes the replica offline.
+//! Assertions on the replica's offsets and epochs. They stay on in release builds. They run after
+//! each step of the replica's state machine, and before the step's effects are carried out. A step
+//! that violates one therefore acknowledges nothing, and the replica goes offline.
 
 use super::Inner;
 use crate::replica::Effect;

@@ -18,8 +18,8 @@ pub const IMAGE_VARIABLE: &str = "PURLIN_IN_IMAGE";
 /// The variable that the Helm chart sets to the id of the pod.
 pub const POD_VARIABLE: &str = "PURLIN_POD_UID";
 
-/// The variable that the Helm chart sets to the rpc addresses of the cluster's seed pods that it
-/// has not created yet.
+/// The variable that the Helm chart sets to the RPC addresses of those seed pods that the chart has
+/// not created yet.
 pub const LATER_SEEDS_VARIABLE: &str = "PURLIN_LATER_SEEDS";
 
 /// `PURLIN_*` variables that are not node settings, such as those of the client commands.
@@ -111,8 +111,8 @@ pub(super) fn read(
     layer
 }
 
-/// Whether a `PURLIN_*` variable is known not to be a setting. Such are those of other commands,
-/// and those that Kubernetes sets in every pod for a service that is called `purlin` or `purlin-…`.
+/// Whether a `PURLIN_*` variable is known not to be a setting. Some belong to other commands.
+/// Others are set by Kubernetes in every pod if a service is called `purlin` or `purlin-…`.
 fn is_foreign(name: &str) -> bool {
     // The first three conditions cover switches for testing: a deliberate bug and its confirmation,
     // alternating flush methods, and the fallbacks for systems other than Linux.

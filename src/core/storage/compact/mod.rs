@@ -2,13 +2,13 @@
 //!
 //! [`compact`] does one round over one log: it notes the newest offset of each key in the part that
 //! was not compacted yet, then rewrites the segments, from the first on, without the superseded
-//! records. Nearly all of that happens without the log's lock; under it are only the short steps
-//! that plan, and that put finished segments in the place of old ones (`replace`).
+//! records. The log's lock is held only for short steps: planning the round, and putting finished
+//! segments in the place of old ones (`replace`).
 //!
 //! Invariants:
 //! - Only flushed records below the last stable offset are touched, and never the segment that is
-//!   written to. Old segments are replaced oldest first: a record is removed no later than the
-//!   tombstone that deletes it.
+//!   written to. Segments are replaced oldest first, so a tombstone is never removed before the
+//!   records that it deletes.
 //! - Offsets, leader epochs, and what the log knows of active producers stay as they were. A
 //!   rewritten segment keeps its end offset, if need be by ending with a batch without records, so
 //!   a gap between segments always means that something was lost.
@@ -51,7 +51,8 @@ pub struct CompactionLimits {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Expiry {
     /// They may be removed below this offset, the partition's compaction horizon. A replica whose
-    /// log ends below it copies the partition afresh.
+    /// log ends below the horizon may have missed a removed tombstone or marker, so it copies the
+    /// partition afresh.
     Below(Offset),
     /// None may be removed. A replica that is out of sync and never received a removed tombstone or
     /// marker would keep a deleted or aborted record.

@@ -2,8 +2,8 @@
 //!
 //! A file system frees a removed file as a whole when it is closed for the last time, and blocks
 //! every sync meanwhile: freeing 1 GB delays every produce acknowledgement of the node by a tenth
-//! of a second (docs/contributing/FORMAT.md). So whoever removes a large segment keeps it open, and
-//! truncates it step by step in the background.
+//! of a second (docs/contributing/FORMAT.md). So a large segment's file is kept open after its
+//! removal, and is truncated step by step in the background.
 //!
 //! Invariant: a file that is truncated here has no readers left.
 

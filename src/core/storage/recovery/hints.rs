@@ -31,9 +31,9 @@ pub struct OpenHints {
     /// Whether the node shut down cleanly, with every log closed.
     pub clean_shutdown: bool,
     /// The resources that the logs of a data directory share. If this is `None`, the log gets
-    /// resources of its own and uses the basic on-disk layout. It then writes no entry to the file
-    /// `durable-offsets`, and no gap indexes, which protect the base offsets of batches next to
-    /// removed records.
+    /// resources of its own and uses the basic on-disk layout. The log then writes no entry to the
+    /// file `durable-offsets`, and no gap indexes. A gap index protects the base offsets of the
+    /// batches that lie next to removed records.
     pub shared: Option<Arc<SharedResources>>,
     /// Whether other replicas hold what recovery truncates.
     pub redundancy: Redundancy,
@@ -50,14 +50,14 @@ pub struct RecoveryReport {
     pub removed_segments: usize,
     /// Index and leader epoch files that were rebuilt from batches.
     pub rebuilt_files: usize,
-    /// Corrupt ranges of durable records, each of one or more batches, that have intact batches
-    /// after them. They are kept, and reading them gives an error.
+    /// The number of corrupt ranges that recovery kept in the log. Such a range has one or more
+    /// batches of durable records, and intact batches follow it. Reading the range gives an error.
     pub corrupt_batches: usize,
     /// Whether the log now ends below the flushed checkpoint: durable records are missing. Also set
     /// when that checkpoint is missing and whole segments were removed. A replica of which this is
     /// true must not be elected before it has copied what it lost.
     pub lost_flushed: bool,
-    /// The first corrupt batch that was kept, or that an earlier run has found. A replica with one
-    /// must not be elected while another has the records.
+    /// The first corrupt batch that was kept, or that an earlier run has found. A replica with such
+    /// a batch must not be elected while another replica has the records.
     pub corrupt_from: Option<Offset>,
 }

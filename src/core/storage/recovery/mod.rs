@@ -1,7 +1,7 @@
 //! Opens a log after a clean stop or a crash. Start with `open`.
 //!
-//! Recovery reads and plans before it truncates anything, and records a loss before it removes the
-//! bytes.
+//! Recovery reads the log and plans its changes before it truncates anything. If a truncation loses
+//! records, recovery notes that loss before it removes their bytes.
 
 pub(crate) mod epoch_reader;
 pub(crate) mod hints;

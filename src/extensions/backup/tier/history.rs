@@ -5,8 +5,8 @@
 //! object (a *part*) for the *grace period*, the time for which deleted data stays in the bucket.
 //! *Thinning* drops points, so that older ones lie further apart.
 //!
-//! Invariant: below `POINTS_MAX`, thinning loses no record. It drops only a point whose snapshots
-//! the next point still has.
+//! Invariant: below `POINTS_MAX`, thinning loses no record. It drops a point only if the next point
+//! still has all of that point's snapshots.
 
 use super::point::Point;
 use purlin_base::types::{ClusterId, TimestampMs};
@@ -16,8 +16,8 @@ use std::sync::Arc;
 /// The most points that are kept, which is more than a day's at the default interval.
 const POINTS_MAX: usize = 512;
 
-/// The time between two points that thinning leaves is at most the dropped point's age divided by
-/// this number.
+/// Dropping a point leaves a gap in time between its neighbours. Below `POINTS_MAX`, thinning drops
+/// the point only if that gap is shorter than the point's age divided by this number.
 const GAPS_PER_AGE: i64 = 12;
 
 /// How many times per grace period expired points are dropped. They are dropped in batches, because
@@ -50,8 +50,8 @@ pub(super) struct ReplacedPoint {
     pub(super) unstored: Option<Arc<Point>>,
 }
 
-/// What ends with a restore point, because the next one lacks it. The variants go from the least to
-/// the most important.
+/// What a restore point has that the next point lacks, and what is therefore lost if the point is
+/// dropped. The variants go from the least to the most important.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Discontinuity {
@@ -143,9 +143,9 @@ impl History {
         let now = point.until_ms;
         self.points.push(point);
         loop {
-            // The cost of dropping a point is first its discontinuity, then how far the resulting
-            // gap exceeds the allowed one. The previous point's discontinuity counts too, because
-            // this point is the first to show the state after it.
+            // Points are ranked for dropping by their discontinuity. A tie is decided by how far
+            // the resulting gap would exceed the allowed gap. The previous point's discontinuity
+            // counts too, because this point is the first to show the state after it.
             let costs = self.points.windows(2).zip(1..).map(|(pair, index)| {
                 let before = &pair[0];
                 let point = &pair[1];
@@ -164,7 +164,7 @@ impl History {
     }
 
     /// Drops the points whose grace period is over. `now` is `None` while this node's clock
-    /// disagrees with the others.
+    /// disagrees with those of the other nodes. No point expires then, unless `grace_ms` is 0.
     pub fn expire(&mut self, grace_ms: u64, now: Option<TimestampMs>) {
         let is_older = |point: &ReplacedPoint, ms| {
             ms == 0 || now.is_some_and(|now| now.0 >= point.until_ms.0.saturating_add_unsigned(ms))

@@ -145,8 +145,9 @@ fn has_gaps(task: &Task) -> bool {
     readiness::notes(task, NoteKind::Gaps).keys().any(|name| name.starts_with("subject"))
 }
 
-/// Marks the registry as held if schemas are missing, so that `release` skips ids even if the
-/// source's registry was never readable. Call it before the mirror's last cut-over.
+/// Marks the local registry as held if schemas are missing. `release` skips ids only in a held
+/// registry, and a mirror that could never read the source's registry has not held the local one
+/// yet. Call it before the mirror's last cut-over.
 pub(crate) async fn prepare_release(task: &Task) -> Result<()> {
     let is_unheld = task
         .mirror(&task.node.image())
@@ -167,9 +168,10 @@ pub(crate) async fn release(task: &Task) -> Result<()> {
     if !mirror.holds_registry || needs(mirror) {
         return Ok(());
     }
-    // Ids are skipped if copied records may use schema ids that the local registry lacks. Records
-    // are copied sooner than their schemas, and only a promotion reads the registry after the last
-    // record.
+    // Copied records may use schema ids that the local registry lacks, because records are copied
+    // sooner than their schemas. The registry skips a range of ids, so that it does not give those
+    // ids to other schemas. A promotion without gaps needs no skip, because it reads the source's
+    // registry after the last record.
     let mut links = image.state().mirrored(&task.name).peekable();
     let is_promoted = links.peek().is_some() && links.all(|(_, link)| link.is_promoted);
     if !is_promoted || has_gaps(task) {

@@ -42,12 +42,13 @@ pub(super) fn table_of(record: &Record) -> Option<&[u8]> {
     record.headers.iter().find(|header| header.key == TABLE_HEADER)?.value.as_deref()
 }
 
-/// The header of an event that contains the text `UNCHANGED`. It has a JSON list of the columns in
-/// which that text is a stand-in, and not the real value. A transform may replace the event, but it
-/// keeps this header.
+/// The header of an event that contains the placeholder `UNCHANGED`. A column's real value could be
+/// the same text, so the header has a JSON list of the columns in which the text is a placeholder.
+/// A transform may replace the event, but it keeps this header.
 pub(super) const UNCHANGED_HEADER: &str = "purlin.unchanged";
 
-/// Debezium's stand-in for a large value that an update left unchanged, and the WAL omits.
+/// Debezium's placeholder (*stand-in*) for a large value that an update left unchanged.
+/// PostgreSQL's WAL omits such a value.
 pub(super) const UNCHANGED: &str = "__debezium_unavailable_value";
 
 /// What an event does to its table.
@@ -119,7 +120,8 @@ impl<'a> Event<'a> {
         self.source.get("keyless").is_some_and(|flag| flag.get() == "true")
     }
 
-    /// Whether it removes rows that later events bring back: with a new key, or in a new snapshot.
+    /// Whether the event removes rows that later events insert again. That holds for the delete
+    /// that stands for a change of a row's key, and for the truncation that begins a new snapshot.
     pub fn is_followed_by_rows(&self) -> bool {
         match self.action {
             Action::Delete => self.source.get("rekeyed").is_some_and(|flag| flag.get() == "true"),
@@ -160,8 +162,8 @@ impl<'a> Key<'a> {
         }
     }
 
-    /// Returns the key's columns as a list, if they differ from `columns`. With such a key,
-    /// distinct rows would merge, or deleted rows would remain.
+    /// Returns the key's column names as a list, if they differ from `columns`. A sink that
+    /// identified rows by `columns` would then merge distinct rows, or keep deleted ones.
     pub fn other_columns<'b>(&self, columns: impl Iterator<Item = &'b str>) -> Option<String> {
         let Self::Columns(members) = self else { return None };
         let matching: Option<usize> = columns.map(|name| members.get(name).map(|_| 1)).sum();

@@ -1,5 +1,5 @@
-//! Refuses files that `prost-reflect` links but protoc does not accept, because clients could not
-//! load their descriptors.
+//! Refuses Protobuf files that the library `prost-reflect` accepts but protoc rejects. Clients
+//! could not load the descriptors of such files.
 
 use super::messages;
 use prost_reflect::{EnumDescriptor, FileDescriptor, Kind, MessageDescriptor, Syntax};

@@ -1,5 +1,6 @@
-//! Rewrites JSON as the Java library Jackson 2 writes it, after reading it into a tree with its
-//! default settings. Confluent's REST proxy produces these bytes.
+//! Rewrites JSON to the bytes that Confluent's REST proxy produces. The proxy parses JSON into a
+//! tree with the Java library Jackson 2, and writes the tree out again. With Jackson's default
+//! settings, that has these effects:
 //!
 //! - A string has the fewest escapes, except that a character beyond U+FFFF is two escaped
 //!   surrogates.
@@ -193,7 +194,8 @@ impl Writer {
 fn write_double(out: &mut Vec<u8>, value: f64) {
     let magnitude = value.abs();
     let shortest = format!("{magnitude:e}");
-    // Java prints two digits at least, and of two that are equally close it takes the even one.
+    // Java prints at least two significant digits. If two decimals are equally close to the value,
+    // it takes the one whose last digit is even.
     let decimals = shortest.find('e').unwrap_or_default().saturating_sub(2).max(1);
     let nearest = format!("{magnitude:.decimals$e}");
     let text = if nearest.parse() == Ok(magnitude) { nearest } else { shortest };

@@ -3,7 +3,8 @@
 //! takes over. The label is a tag that the caller chooses.
 //!
 //! Some stores accept Iceberg manifests only under the usual names, `UUID-mN.avro` and
-//! `snap-ID-N-UUID.avro`. There, the UUID starts with the scope, and N is the epoch.
+//! `snap-ID-N-UUID.avro`. So in the names of manifests and manifest lists, the UUID starts with the
+//! scope, and N is the epoch.
 
 use super::{Bug, WriterInstance};
 use crate::store::file_name;
@@ -74,8 +75,8 @@ impl FileNames {
         self.parse(url).map(|(_, label)| label)
     }
 
-    /// Whether this pipeline wrote the file in an earlier epoch. Its writer is then fenced, so the
-    /// file is either committed or never will be.
+    /// Whether this pipeline wrote the file in an earlier epoch. Its writer is then fenced, so a
+    /// file that is not committed yet never will be.
     pub(crate) fn is_of_earlier_epoch(&self, url: &str) -> bool {
         self.parse(url)
             .is_some_and(|(epoch, _)| epoch < self.epoch || Bug::SweepOwnEpoch.is_planted())

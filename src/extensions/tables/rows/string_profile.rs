@@ -6,8 +6,9 @@
 use crate::types::Type;
 use purlin_schema::parse_float;
 
-/// If the number of digits after the point varies, a column with at most this many is proposed as a
-/// decimal, as for amounts of money. A column with more is proposed as a `double`.
+/// This limit applies to a column whose values differ in their number of digits after the point. If
+/// no value has more than this many, the column is proposed as a decimal, as for amounts of money.
+/// Otherwise it is proposed as a `double`.
 const AMOUNT_SCALE_MAX: usize = 4;
 /// A proposed precision leaves room for values that are this many digits longer than the sample's.
 const SPARE_DIGITS: usize = 4;

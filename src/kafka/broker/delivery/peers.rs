@@ -29,9 +29,9 @@ enum Call {
     /// This call was replaced by `FiguresWithWaits` and is declined. It stays so that the variants
     /// keep their indexes on the wire.
     Figures(Reply<Vec<QueueFigures>>),
-    /// Asks for the metrics of the receiver's queues. The field `waits`, which describes the
-    /// records that wait, is sent separately from the rest of `QueueFigures`, because release 0.1.1
-    /// lacks it.
+    /// Asks for the metrics of the receiver's queues. `QueueFigures::waits` describes the records
+    /// that wait for delivery. Release 0.1.1 lacks that field, so it is sent next to the
+    /// `QueueFigures`, and not within it.
     FiguresWithWaits(Reply<Vec<(Waits, QueueFigures)>>),
 }
 

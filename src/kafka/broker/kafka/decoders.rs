@@ -8,7 +8,8 @@
 use purlin_base::env::fair_semaphore::{FairPermit, FairSemaphore};
 use purlin_base::env::spawn;
 
-/// The memory that each turn of the first queue should have, which decides the number of its turns.
+/// The memory that each turn of the small queue should have. That queue's memory is divided by this
+/// to get its number of turns.
 const SMALL_BYTES_MIN: usize = 8 * 1024 * 1024;
 /// The most memory that one turn has.
 const LARGE_BYTES_MAX: usize = 256 * 1024 * 1024;

@@ -11,8 +11,8 @@ use purlin_storage::Part;
 pub(super) struct ResponseFrame {
     /// The encoded pieces, in order. Record bytes are shared, not copied.
     pub(super) chunks: Vec<Bytes>,
-    /// The records of a Fetch response that are not in `chunks`, each with the position between the
-    /// chunks at which it is written.
+    /// The records of a Fetch response that are not in `chunks`. Each entry says at which position
+    /// between the chunks its records are written.
     pub(super) deferred: Vec<DeferredRecords>,
     /// The memory reserved for a large response, which is held until the response is written.
     pub(super) lease: Option<Lease>,

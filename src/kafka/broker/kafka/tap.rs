@@ -35,8 +35,8 @@ pub struct Interest {
 }
 
 impl Interest {
-    /// Shows the response in a handler's outcome to the tap, and closes the connection instead if
-    /// the tap loses it.
+    /// Shows the response in a handler's outcome to the tap, and closes the connection without
+    /// sending the response if the tap chooses to drop it.
     pub(super) async fn apply(self, outcome: Outcome) -> Outcome {
         let Self { may_lose, inspect } = self;
         let inspect = move |response: &ResponseFrame| {

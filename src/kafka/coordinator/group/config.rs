@@ -66,8 +66,9 @@ impl GroupConfig {
 
     /// How long the first rebalance of a classic group waits.
     ///
-    /// By default a single node does not wait, unless a subscribed topic is missing: kafka-go
-    /// assigns once, and never notices a topic that appears later.
+    /// By default, a cluster of one node does not wait. It does wait if a subscribed topic is
+    /// missing, so that the topic has time to appear: kafka-go assigns partitions once, and never
+    /// notices a topic that is created later.
     pub(super) fn initial_delay_ms(&self, cluster: &dyn Topics, has_missing_topic: bool) -> i64 {
         i64::from(match self.initial_rebalance_delay_ms {
             given @ 0.. => given,

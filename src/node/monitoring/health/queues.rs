@@ -98,8 +98,9 @@ pub(super) fn findings(
         .collect()
 }
 
-/// Reports the groups that have a dead-letter topic, but no recorded user with whose permissions to
-/// write to it. Only the controller reports them, and only if authorization is on.
+/// Dead letters are written with the permissions of the user who set the group's dead-letter topic.
+/// This reports the groups for which no such user is recorded. Only the controller reports them,
+/// and only if authorization is on.
 fn unchecked(reconciler: &Reconciler, metadata: &purlin_metadata::Handle) -> Option<Finding> {
     let image = metadata.image();
     let applies = image.controller() == Some(reconciler.node)

@@ -1,8 +1,8 @@
 //! Reads the previous run's checkpoints and decides which offsets to believe.
 //!
-//! Invariant: an offset from a text file, which has no checksum, is compared with a second file
-//! wherever one could contradict it. Every offset is safe to underestimate, so a disagreement
-//! yields the lower one.
+//! Invariant: the text checkpoint files have no checksum, so an offset from one of them is compared
+//! with a second file wherever such a file could contradict it. Every offset is safe to
+//! underestimate, so the lower value is used if the files disagree.
 
 use super::replica_checkpoint::{CheckpointRow, ReplicaCheckpoint};
 use purlin_base::env::disk::Disk;
@@ -98,8 +98,9 @@ impl<'a> StoredCheckpoints<'a> {
         Some(*start)
     }
 
-    /// Checks a log start against a second file. A log's first leader epoch begins at its start. A
-    /// log without epochs is empty, and starts at its high watermark.
+    /// Checks a log start against `leader-epoch-checkpoint`, whose first epoch begins at the log
+    /// start. A log without epochs is empty, so its start must equal the checkpointed high
+    /// watermark instead.
     fn confirm_log_start(&self, name: &TopicPartition, start: Offset) -> Option<Offset> {
         if start == Offset::ZERO {
             return Some(start);

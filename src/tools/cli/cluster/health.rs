@@ -14,9 +14,8 @@ use purlin_terminal::text::counted;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The timeout of the check for bootstrap addresses that belong to another cluster. It matches the
-/// time for which the health check, which runs concurrently, waits for a node that does not
-/// respond.
+/// The timeout of the check for bootstrap addresses that belong to another cluster. The health
+/// check runs concurrently, and waits equally long for a node that does not respond.
 const FOREIGN_CHECK_WAIT: Duration = Duration::from_secs(2);
 
 /// Flags of `cluster health`.

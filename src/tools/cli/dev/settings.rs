@@ -10,8 +10,8 @@ use purlin_terminal::failure::{Failure, warn};
 use purlin_terminal::units::config_value;
 
 /// Prefixes of Kafka's settings for parts that Purlin lacks, or that `dev` sets up by itself. Login
-/// and certificate settings are not listed, because a security test must not pass with them
-/// ignored.
+/// and certificate settings are not listed, because ignoring them would let a security test pass
+/// against a cluster that is not secured.
 #[rustfmt::skip]
 const IGNORED_PREFIXES: &[&str] = &[
     "add.partitions.to.txn.", "background.threads", "broker.id", "cluster.id", "confluent.",

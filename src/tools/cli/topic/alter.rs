@@ -14,8 +14,9 @@ use purlin_terminal::connect::ClusterArgs;
 use purlin_terminal::failure::Failure;
 use serde::Serialize;
 
-/// The most times that a change of the replication factor is planned and started. It is repeated if
-/// a rebalance ran meanwhile, because that may change partitions between a plan and its start.
+/// The most times that a change of the replication factor is planned and started. The change is
+/// repeated if a rebalance ran meanwhile, because the rebalance may have moved partitions after the
+/// plan was made.
 const ROUNDS_MAX: usize = 3;
 
 /// Flags of `topic alter`.
@@ -178,8 +179,9 @@ async fn set_replication_factor(
 }
 
 /// Plans the reassignments that give each partition `factor` replicas. Returns them, and whether a
-/// rebalance ran during the planning. The reassignments replace that rebalance's moves, and also
-/// moves that only add replicas, which the controller starts when a node joins.
+/// rebalance ran during the planning. Two kinds of ongoing moves are replaced by the new
+/// reassignments instead of blocking them: the moves of that rebalance, and moves that only add
+/// replicas. The controller starts the second kind when a node joins.
 async fn plan(
     admin: &Admin,
     topic: Option<&String>,

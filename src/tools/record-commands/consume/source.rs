@@ -1,5 +1,5 @@
-//! Where `purlin consume` reads from: partitions that it assigns itself, or those that a group
-//! assigns it.
+//! Where `purlin consume` reads from: partitions that the command chooses itself, or partitions
+//! that a consumer group assigns to it.
 
 use super::{CommitWhen, ConsumeArgs};
 use purlin_base::types::Offset;

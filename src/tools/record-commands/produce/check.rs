@@ -52,8 +52,8 @@ impl RecordLimits {
         }
     }
 
-    /// Whether all records that were checked against `self` are certain to pass the limits in
-    /// `topic` too, so that the files need no second check.
+    /// Whether the files need no second check against the limits in `topic`. That is so if every
+    /// record that was checked against `self` is certain to pass those limits too.
     pub(super) fn implies(&self, topic: &Self) -> bool {
         let highest = usize::try_from(self.highest_partition.load(Relaxed)).unwrap_or(0);
         !self.has_large_record.load(Relaxed)
@@ -196,8 +196,8 @@ pub(super) fn files(
     // A worker's failure is preferred to a read error. Reading stops at its error, so a record that
     // a worker refused comes earlier in the input.
     let worker_failure = first_failure().take();
-    // If the whole input is one record, the worker's failure is dropped and the cluster validates
-    // the record, because a refusal by the cluster then cannot leave the input half sent.
+    // A single record cannot be left half sent. So if the whole input is one record, the worker's
+    // failure is dropped, and the cluster decides whether to accept the record.
     let worker_failure =
         worker_failure.filter(|_| !(matches!(read, Ok(1)) && inputs.iter().all(Input::is_regular)));
     worker_failure.map(|(_, failure)| failure).or(read.err().flatten()).map_or(Ok(()), Err)

@@ -64,8 +64,9 @@ impl Testbed {
         Ok(Some(format!("{who}: {number}, with id {id}")))
     }
 
-    /// A new node joins at the lost one's address, before or after the other nodes have rebuilt the
-    /// lost replicas. `fault` names the fault in a failure message. Returns the lost node's id.
+    /// Starts a new node at the lost node's address, either before or after the other nodes have
+    /// rebuilt the lost replicas. `fault` names the fault in a failure message. Returns the lost
+    /// node's id.
     pub(super) async fn replace_node(&mut self, fault: &str) -> Result<Option<NodeId>, Error> {
         let lost = self.test_cluster.nodes.iter().find(|node| node.state == State::Down);
         let Some((number, id)) = lost.map(|node| (node.number, NodeId(node.id))) else {

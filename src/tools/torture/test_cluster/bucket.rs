@@ -23,7 +23,7 @@ impl TestCluster {
         let folder = self.plan.folder.join(FOLDER);
         for (key, bytes) in self.bucket.iter().flat_map(|bucket| bucket.objects()) {
             fs::create_dir_all(&folder)?;
-            // The names are flattened, so that no key leads out of the directory.
+            // Slashes are replaced, so that no object key can name a path outside the directory.
             fs::write(folder.join(key.replace('/', "+")), bytes)?;
         }
         Ok(())

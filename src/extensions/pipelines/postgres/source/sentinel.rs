@@ -1,10 +1,11 @@
-//! Lets the PostgreSQL source notice a `TRUNCATE` of a single partition, which the replication
-//! stream does not report, even if it leaves no trace in the catalog. The module does no I/O.
+//! Lets the PostgreSQL source notice a `TRUNCATE` of a single partition even if the catalog shows
+//! no trace of it. The replication stream does not report such a truncation. The module does no
+//! I/O.
 //!
-//! `TRUNCATE` usually gives a partition a new file. But a transaction that has itself made the
-//! file, by creating the partition or by truncating the whole table, truncates it in place. The
-//! first row that the transaction wrote there is the *sentinel*: if that row is gone, the file was
-//! truncated. Rows are identified by a hash, their `Digest`.
+//! `TRUNCATE` usually gives a partition a new file. The catalog shows that change. But the file is
+//! truncated in place if the same transaction has made it, by creating the partition or by
+//! truncating the whole table. The first row that the transaction wrote there is the *sentinel*: if
+//! that row is gone, the file was truncated. Rows are identified by a hash, their `Digest`.
 
 use super::digest::Digest;
 use serde::{Deserialize, Serialize};
@@ -60,8 +61,9 @@ impl SentinelRows {
         }
     }
 
-    /// Returns the partitions whose sentinels `earlier` has too, each with the digest of the row
-    /// that it must contain, or `None` if the sentinel is lost.
+    /// Returns the partitions whose sentinel already existed in `earlier`. Each comes with the
+    /// digest of the row that the partition must still contain, or with `None` if the sentinel is
+    /// lost.
     pub(super) fn since(&self, earlier: &Self) -> impl Iterator<Item = (u32, Option<Digest>)> {
         let all = self.0.iter().filter(|(_, sentinel)| earlier.has(sentinel));
         all.map(|(row, sentinel)| (sentinel.partition, (!sentinel.is_lost).then_some(*row)))

@@ -20,8 +20,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio_postgres::types::PgLsn;
 
-/// The most times that the source reads the catalog to find the columns that the stream has
-/// described. It retries because a commit is in the WAL before the catalog shows it.
+/// The most times that the source reads the catalog until it shows the columns that the replication
+/// stream has announced for a table. The catalog can lag, because a commit is in the WAL before
+/// other sessions can see its changes.
 const CATALOG_ATTEMPTS: usize = 5;
 
 pub(super) struct SourceContext {
@@ -35,7 +36,8 @@ pub(super) struct SourceContext {
     /// is. `SET UNLOGGED` takes such a table out of the publication, and only its data file shows
     /// that. The source therefore watches that file, as it does for a partition.
     pub(super) implicitly_published: Vec<u32>,
-    /// The names of all tables, unless each has its own topic.
+    /// The names of all tables if they share one topic. It is empty if each table has its own
+    /// topic.
     pub(super) sharing_topic: Vec<String>,
     /// Whether a tombstone follows each delete event.
     pub(super) tombstones: bool,
@@ -178,9 +180,9 @@ impl SourceContext {
         Ok(())
     }
 
-    /// Returns the other table of the same topic that truncate events of `label` name, so that
-    /// sinks can find all tables in it. `all_copied` tells that the snapshot covers all the
-    /// source's tables.
+    /// Returns the header for truncate events of the table `label`. The header names another table
+    /// of the same topic, so that sinks can find all of the topic's tables. `all_copied` tells that
+    /// the snapshot covers all the source's tables.
     pub(super) fn neighbour(&self, label: &str, all_copied: bool) -> Option<Neighbour> {
         Neighbour::among(&self.sharing_topic, label, all_copied)
     }

@@ -87,7 +87,8 @@ fn values(node: &Node) -> Option<&[Value]> {
     node.constraints.get("const").map(std::slice::from_ref).or_else(listed)
 }
 
-/// Keywords that limit a size, from above (`Greater`) or below, and the type that they apply to.
+/// Keywords that limit a size. Each has the direction in which its limit gets looser (`Greater` for
+/// a maximum), and the type that it applies to.
 const SIZES: [(&str, Ordering, Types); 8] = [
     ("maxContains", Ordering::Greater, Types::ARRAY),
     ("minContains", Ordering::Less, Types::ARRAY),

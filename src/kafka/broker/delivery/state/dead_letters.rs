@@ -39,8 +39,9 @@ impl SharePartition {
     }
 
     /// Finishes those of `offsets` that are in Archiving, and returns their number. Such a record
-    /// may have no letter: an accept whose write seemed to fail, and which this leader therefore
-    /// undid, may have taken effect in the store after all.
+    /// may have no letter, because the store may already have it as finished. That happens if the
+    /// write of an Accept acknowledgement seemed to fail, so that this leader undid the Accept, but
+    /// the write took effect after all.
     pub(crate) fn archive(&mut self, offsets: &BTreeSet<Offset>) -> u64 {
         let ranges: Vec<_> = offsets.iter().map(|offset| (*offset..offset.next(), ())).collect();
         let due = offsets.iter().filter_map(|offset| {
@@ -64,9 +65,10 @@ impl SharePartition {
     pub(crate) fn dead_lettered(&mut self, written: &BTreeSet<Offset>, searched_to: Offset) {
         self.totals.dead_lettered += self.archive(written);
         let archiving = || self.runs.iter().filter(|run| matches!(run.state, State::Archiving(_)));
-        // The mark does not advance if a found letter's record is still in Archiving here. That
-        // happens if a later leader wrote the letter while this leader's write to the store is
-        // unanswered. The next search must then find the letter again.
+        // The search may have found a letter whose record `archive` could not finish, because this
+        // leader's write of that record to the store is still unanswered. A later leader has
+        // written such a letter. The mark then does not advance, so that the next search finds the
+        // letter again.
         let is_needed = archiving().any(|run| written.range(run.offsets.clone()).next().is_some());
         if archiving().next().is_none() && self.waiting.count(WaitClass::Letter) == 0 {
             self.mark.set(None);

@@ -1,6 +1,6 @@
 //! The stop check, by which `purlin node drain`, `maintenance` and `remove` ask whether the cluster
-//! can spare a node. It refuses the command if waiting would lower the cost of the stop (the
-//! availability that is lost), or if the check gets no response.
+//! can spare a node. The *cost* of a stop is the availability that it would lose. The command is
+//! refused if waiting would lower that cost, or if the check gets no response.
 //!
 //! A cost is *avoidable* if it ends once other nodes are back or have caught up. An `Absence` is
 //! the reason why such a node is missing.
@@ -79,8 +79,9 @@ impl StopGuard {
     }
 
     /// Returns a refusal if another node went into maintenance since [`Self::require`]. It is
-    /// called after `node` has been put into maintenance. If two commands do that at once, at least
-    /// the later one sees the other's node in maintenance, or gets no response and refuses too.
+    /// called after `node` has been put into maintenance. Two concurrent commands can both pass
+    /// `require`. At least the command that finishes later then sees the other node in maintenance,
+    /// and refuses. A command also refuses if this check gets no response.
     pub(crate) async fn concurrent_maintenance(
         self,
         admin: &Admin,

@@ -1,7 +1,8 @@
 //! Decides the next step of `purlin node hold`, the Helm chart's worker for an upgrade that begins
 //! while a pod is down. Helm "holds" the StatefulSet's rolling update by setting its `partition`,
-//! so that no pod is replaced. The worker has the pods that are down updated first, and then
-//! releases the hold. The diagram shows the update strategies, and the steps between them.
+//! so that no pod is replaced. The worker deletes the pods that are down, so that they restart with
+//! the new revision before any running pod does. It then releases the hold. The diagram shows the
+//! update strategies, and the steps between them.
 //!
 //! ```text
 //! partition ──TakeOver──▶ OnDelete ──Release──▶ RollingUpdate ──▶ End

@@ -56,9 +56,10 @@ impl LeaderBalancer<'_> {
         !item.fixed && item.replicas.first().is_some_and(|id| self.nodes.contains(id))
     }
 
-    /// Passes one leadership of `topic` from `from` to `to`, along the shortest chain of nodes in
-    /// which each leads a partition that the next has a replica of. Returns false if there is no
-    /// such chain. The nodes in between give up one leadership and gain another.
+    /// Passes one leadership of `topic` from `from` to `to`, along the shortest chain of nodes.
+    /// Each node in the chain leads a partition that has a replica on the next node, and hands that
+    /// partition's leadership to the next node. A node in between thus gives up one leadership and
+    /// gains another. Returns false if there is no such chain.
     fn transfer_along_chain(&mut self, topic: usize, from: NodeId, to: NodeId) -> bool {
         let mut reached_by: BTreeMap<NodeId, (NodeId, usize)> = BTreeMap::new();
         let mut frontier = VecDeque::from([from]);
