@@ -215,7 +215,7 @@ mod tests {
         let mut one = open("one-0");
         let mut two = open("two-0");
         append(&mut one);
-        let mut wait = std::pin::pin!(flushed(2000, &logs));
+        let mut wait = std::pin::pin!(wait_for_flushed_bytes(2000, &logs));
         assert_eq!(futures::poll!(&mut wait), Poll::Pending);
         append(&mut one);
         tokio::time::sleep(2 * FLUSHED_CHECK_INTERVAL).await;
