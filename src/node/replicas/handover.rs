@@ -73,8 +73,8 @@ pub fn stop_sequence(node: NodeId, now_ms: u64) -> StopSequence {
 /// Seals the partitions of a stopping node, and watches their followers.
 #[derive(Debug)]
 pub struct Backlogs {
-    /// Each replica with its last known backlog. Followers are included, because they may still be
-    /// elected.
+    /// Each replica with its last known backlog. The replicas that this node only follows are
+    /// included, because it may still be elected their leader during the stop.
     replicas: Vec<(Arc<Partition>, Option<Backlog>)>,
 }
 
@@ -165,8 +165,9 @@ pub(crate) fn allow_last_upload(upload: &watch::Sender<Upload>) {
 }
 
 /// Writes the `promised-offsets` file, which lists the records that this leader has acknowledged
-/// but not committed. It does not wait for the handover to end, because a supervisor may kill the
-/// process before the followers have caught up.
+/// but not committed. If the next leader lacks them, the file lets this node keep a copy when it
+/// later truncates its log. The file is written before the handover ends, because a supervisor may
+/// kill the process before the followers have caught up.
 async fn save_promised_offsets(reconciler: &Arc<Reconciler>, backlogs: &[Backlog]) {
     let partitions = backlogs.iter().filter(|backlog| !backlog.is_drained()).count();
     if partitions > 0 {

@@ -53,7 +53,7 @@ pub struct UnmergedSettings {
     file: Vec<(String, String)>,
     /// The settings given with `-X`.
     flags: Vec<(String, String)>,
-    /// The environment variable that named the file, unless a flag did.
+    /// The environment variable that named the file, unless `--command-config` did.
     variable: Option<String>,
 }
 
@@ -110,8 +110,8 @@ impl UnmergedSettings {
         Some((self.variable.as_deref()?, &self.file))
     }
 
-    /// The names of the login variables that take effect. Each comes with a flag, which is set if
-    /// the variable overrides or contradicts a login from the file or from `-X`.
+    /// The names of the login variables that take effect. Each comes with a boolean, which is true
+    /// if the variable overrides or contradicts a login from the file or from `-X`.
     pub(super) fn login_variables(&self) -> Vec<(&'static str, bool)> {
         let active = self
             .login_from_environment()

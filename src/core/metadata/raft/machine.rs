@@ -157,7 +157,8 @@ impl RaftStateMachine<TypeConfig> for Machine {
     ) -> io::Result<()> {
         let meta = SnapshotMeta::from(meta.clone());
         let payload = Arc::new(payload);
-        // The snapshot is timed like a write of the log, because the log's next write waits for it.
+        // The timer that detects a hung disk also covers saving the snapshot, because the Raft
+        // log's next write waits for that.
         let write = self.0.activity.begin();
         let state = self.0.disk_retry.wait_for("a snapshot of the controller's", || {
             let inner = Arc::clone(&self.0);
@@ -173,7 +174,8 @@ impl RaftStateMachine<TypeConfig> for Machine {
         let mut state = state.await?;
         drop(write);
         let earlier = self.applied().state;
-        // User accounts keep their identity, because their users may have sessions on this node.
+        // Users may have open sessions on this node, and a snapshot does not say whether a user was
+        // deleted and created again. So this notes which users are still the same accounts.
         state.continue_accounts(&earlier);
         let delta = Delta::between(&earlier, &state);
         let membership = meta.last_membership.clone();

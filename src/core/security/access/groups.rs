@@ -103,7 +103,8 @@ impl MembershipList {
 pub struct Memberships {
     by_user: Map<Arc<str>, Map<Arc<str>, Arc<Membership>>>,
     count: usize,
-    /// The sum of the memberships' hashes, by which a caller notices that the set has changed.
+    /// The sum of the memberships' hashes. It is part of `EnforcedRules::revision`, which must
+    /// change whenever an access decision may change.
     revision: u64,
 }
 
@@ -196,7 +197,7 @@ impl TokenGroups {
         self.names.as_ref().is_some_and(|names| names.contains(group))
     }
 
-    /// A hash of the groups, by which a caller notices that they differ.
+    /// A hash of the groups. Comparing it shows whether two tokens list different groups.
     pub fn revision(&self) -> u64 {
         hash(self)
     }

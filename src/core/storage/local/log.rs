@@ -55,13 +55,15 @@ pub struct Log {
     pub(crate) corruption: CorruptionLedger,
     /// The state of the checkpoints that shorten the log's recovery.
     pub(crate) checkpoints: Checkpoints,
-    /// What the producer state and the transaction indexes were derived from.
+    /// The lowest offset from which the producer state was rebuilt from the segments, and the
+    /// checksum of the `txnindex-checksums` file.
     pub(crate) txn_provenance: TxnProvenance,
     /// How far compaction has got.
     pub(crate) compacted: CompactionProgress,
     /// Old segments that compaction has replaced, while their files may still be there.
     pub(crate) replaced: Option<ReplacedSegments>,
-    /// When this process saw the log's offsets, independent of record timestamps.
+    /// When this process saw the log's offsets. Retention uses these times for segments whose own
+    /// times were taken while a node's clock was wrong.
     pub(crate) observed_times: ObservedTimes,
     /// Recovery compares the batches' leader epochs with those that the node had recorded as
     /// flushed. This is the offset from which they differ, if any. The files may then be an older

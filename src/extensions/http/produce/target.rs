@@ -214,9 +214,9 @@ impl Target {
             key.add_record_keys_to_digest(write_state.records.list());
         }
         let mut result = self.attempt(&mut write_state, key).await;
-        // If the topic has gained partitions, the write is repeated with the new count. That stores
-        // no duplicates, because only a write with an idempotency key is refused for an outdated
-        // count.
+        // If the topic has gained partitions, the write is repeated with the new count. A leader
+        // refuses an outdated count only in a write with an idempotency key, and that key keeps the
+        // repeat from storing any record twice.
         while write_state.is_partition_count_outdated.swap(false, Relaxed)
             && Box::pin(self.adopt_added_partitions()).await
         {

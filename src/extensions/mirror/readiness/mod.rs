@@ -33,8 +33,9 @@ const SECTIONS: [(DirectorJob, &[&str]); 5] = [
 /// copied. `plural` is the plural of that kind, and becomes the gap's name. Fails if the source is
 /// unreachable.
 ///
-/// The gap cannot be waived. A waiver of that name only accepts that the mirror's login may not see
-/// those items, and must not hide other failures.
+/// The gap cannot be waived. Its name, such as `groups`, is also that of the gap which says that
+/// the mirror's login may not see all such items. An operator who has waived that gap must still
+/// learn of this failure.
 pub(super) async fn failure_as_gap(
     source: &Source,
     plural: &str,
@@ -93,8 +94,9 @@ pub(super) async fn waive(task: &Task, add: Vec<String>, remove: Vec<String>) ->
     commit_note_changes(task, NoteKind::Waivers, &old, &new).await
 }
 
-/// Removes the waivers for producers that seemed to be running at the source, because they must not
-/// carry over to the next promotion.
+/// Removes the `producer:TOPIC` and `producers` waivers, with which the operator let a promotion
+/// skip the check for producers that still write to the source. If they stayed, the next promotion
+/// would skip that check too.
 pub(super) async fn end_producer_waivers(task: &Task) -> Result<()> {
     let old = notes(task, NoteKind::Waivers);
     let new =
@@ -224,8 +226,8 @@ pub(super) async fn gather(
     let image = task.node.image();
     let mirror = task.mirror(&image)?;
     if mirror.intake == Intake::Closed {
-        // The whole mirror is cut over, so the gaps stored at its failover are added. Those of
-        // topics that exist here are left out, because their records can be compared directly.
+        // The whole mirror is cut over, so the gaps stored at its failover are added. The gaps of
+        // topics that exist here are skipped, because their records can be compared directly.
         let has_copy =
             |name: &str| topics.binary_search_by(|status| status.topic.as_str().cmp(name)).is_ok();
         let mut gaps = failover_gaps(task);

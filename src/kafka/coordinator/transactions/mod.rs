@@ -49,11 +49,12 @@ use tokio::time::{Instant, timeout_at};
 /// Milliseconds that a request waits for the previous transaction's markers before it gets
 /// `CONCURRENT_TRANSACTIONS`.
 const BUSY_WAIT_MS: u64 = 1_000;
-/// The longest grace period that is added to the maximum transaction time-out. A transaction that
-/// is still open after both counts as hanging.
+/// The longest grace period for an open transaction. A transaction counts as hanging once it has
+/// been open for `timeout_ms_max + min(timeout_ms_max, HANGING_GRACE_MS_MAX)`.
 const HANGING_GRACE_MS_MAX: i64 = 60_000;
 
-/// The first flexible version of TxnOffsetCommit. Its clients can be asked to repeat the request.
+/// The first flexible version of TxnOffsetCommit. Clients that use it repeat the request after a
+/// retriable error, which lets the coordinator tell a current commit from a delayed one.
 const COMMIT_RETRIABLE_FROM_VERSION: i16 = 3;
 
 /// The transaction coordinator of this node.
@@ -413,8 +414,10 @@ impl Writer {
     }
 }
 
-/// Stores offset 0 for the partitions whose offsets were refused because they came from a deleted
-/// topic of the same name. That needs a separate write, because the transaction will abort.
+/// Handles a commit that was refused because the consumer reached its positions in a deleted topic
+/// of the same name. The group gets offset 0 in those partitions, unless it has an offset there, so
+/// that it does not begin at the new topic's end. That write is outside the transaction, which will
+/// abort.
 async fn reset_refused_partitions(
     shard: &Arc<Shard<Groups>>,
     group: Str,

@@ -123,8 +123,8 @@ impl Report {
 
 pub(super) fn directory(cluster: &str) -> PathBuf {
     let path = std::env::temp_dir().join(format!("purlin-dev-{cluster}"));
-    // The path is absolute, because the command may change its working directory before it reads
-    // the client settings.
+    // The path is absolute, because the user's command that `purlin dev` runs may change its
+    // working directory before it reads the client settings from this directory.
     std::path::absolute(&path).unwrap_or(path)
 }
 
@@ -132,8 +132,9 @@ pub(super) fn data_dir(cluster: &str, index: usize) -> PathBuf {
     directory(cluster).join(format!("node-{}", index + 1))
 }
 
-/// Whether the ports stay reserved while a node is down: with `--chaos`, on Linux. Only Linux lets
-/// a listener share its port with a socket that gets no connections.
+/// Whether the ports stay reserved while a node is down: with `--chaos`, on Linux. The parent
+/// process reserves each port by binding a socket that gets no connections, and only Linux lets the
+/// node's listener share the port with such a socket.
 pub(super) fn has_reserved_ports(seed: Option<u64>) -> bool {
     seed.is_some() && purlin_base::env::platform::is_linux()
 }

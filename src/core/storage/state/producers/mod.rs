@@ -8,7 +8,8 @@
 //!   they send.
 //!
 //! The idempotency keys of HTTP writes are stored in batches as producer ids, but have rules of
-//! their own, in `keys`. Only files and compaction see them as producers.
+//! their own, in `keys`. Only snapshots, recovery checkpoints and compaction treat them as
+//! producers.
 
 mod fencing;
 mod key_index;
@@ -72,6 +73,8 @@ pub(crate) struct Producer {
     /// When this replica first saw the open transaction, by our clock.
     transaction_opened_at: TimestampMs,
     /// The offset of the last marker that this replica appended as leader without an epoch bump.
+    /// The epoch cannot fence a late write of the transaction that it ended, so `check_transaction`
+    /// compares this offset instead.
     last_unbumped_marker: Offset,
 }
 

@@ -123,7 +123,9 @@ fn set_absences(state: &mut State, mut absences: BTreeMap<NodeId, Downtime>) {
     absences.retain(|id, _| state.is_missing(*id));
     for (id, before) in &state.healing.absences {
         if *before == Downtime::Dead && absences.get(id) != Some(&Downtime::Dead) {
-            // The node has lost its replicas, so its return counts as a join.
+            // The node is no longer dead, but self-healing has moved its replicas away. Removing it
+            // from the layout's nodes makes the rebalancer treat it like a node that has just
+            // joined.
             Arc::make_mut(&mut state.rebalancing).nodes.remove(id);
         }
     }
