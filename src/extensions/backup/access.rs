@@ -225,9 +225,9 @@ impl Session<'_> {
             .iter()
             .map(|user| ((&*user.user, user.mechanism), user.stored.as_ref()))
             .collect_tree();
-        // A user counts as the target's own only if one of its stored credentials differs from the
-        // backup. A user that only lacks a mechanism may be from an interrupted restore, and is
-        // completed.
+        // The restore leaves a user alone if the target has a credential for it that the backup
+        // does not have. If the target merely lacks one of the user's SCRAM mechanisms, an
+        // interrupted restore may have created the user, so the missing credential is added.
         let saved: BTreeMap<_, _> = additions
             .credentials
             .iter()

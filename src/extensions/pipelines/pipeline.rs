@@ -71,8 +71,9 @@ pub(super) struct TopicSource {
     /// What to do with rows that a PostgreSQL source has written to the topic again, in a new
     /// snapshot. With `None`, the kind of sink decides.
     pub(super) repeated_rows: Option<RepeatedRows>,
-    /// What to do with a row of such a snapshot if the source cannot tell whether it is a repeat.
-    /// With `None`, such a row stops a pipeline that skips repeated rows.
+    /// What to do with a row of a new snapshot if the PostgreSQL source cannot tell whether it has
+    /// written that row to the topic before. With `None`, such a row stops a pipeline that skips
+    /// repeated rows.
     pub(super) doubtful_rows: Option<RepeatedRows>,
 }
 

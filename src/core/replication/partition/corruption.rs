@@ -100,8 +100,9 @@ impl Integrity<'_> {
     }
 
     /// Marks the log as corrupt where it has a leader epoch after `newest`, the last one that the
-    /// controller has assigned. No checksum covers the epoch of a batch. The caller's metadata must
-    /// be newer than everything that this node wrote before it started.
+    /// controller has assigned. No checksum covers the epoch of a batch. `newest` must come from
+    /// metadata that is newer than everything this node wrote before its restart. With older
+    /// metadata, valid batches of later epochs would be marked as corrupt.
     pub fn distrust_epochs_after(&self, newest: LeaderEpoch) {
         let mut inner = self.0.lock();
         let is_sole_isr_member =
@@ -184,7 +185,8 @@ impl Inner {
         let Some(log) = self.log.as_ref() else { return };
         let Some(Ok((first, _))) = BatchIter::new(records).next() else { return };
         let end = log.log_end_offset();
-        // Intact records are not dropped in favour of a batch without records.
+        // A refetch replaces the end of this log with the leader's batch. If that batch has no
+        // records, it is an improvement only where this log ends in a hole anyway.
         let is_better =
             first.record_count > 0 || log.corrupt_ranges().holes().any(|hole| hole.upto >= end);
         if splits(end, &first) && is_better {
@@ -229,8 +231,9 @@ impl Inner {
         self.deferred.flush = true;
         let from = self.log.as_ref().and_then(|log| log.corrupt_ranges().first_offset());
         if let Some(from) = from.filter(|_| !self.repairs_in_place()) {
-            // The report makes the fetcher send the lowered position, which an idle follower would
-            // otherwise never do.
+            // The leader must learn that this follower now fetches from `from`, below its log end.
+            // The report makes the fetcher send that position, which it would otherwise never do
+            // for an idle partition.
             self.deferred.report = self.replica.follower().map(|follower| FlushReport {
                 leader: follower.leader(),
                 leader_epoch: follower.epoch(),

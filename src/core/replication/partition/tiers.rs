@@ -3,16 +3,13 @@
 //! Replication and the [`Log`] know only the *local start*, the first offset on disk. Readers see
 //! the *log start*, the first offset in either tier, and the offsets between the two come from the
 //! bucket. The bucket is the object store that holds the remote tier, and it is read in blocks.
-//! Records are *evicted* once only the bucket has them. A `Pointer` names the manifest that lists a
-//! partition's remote objects.
+//! Records are *evicted* once only the bucket has them.
 //!
 //! Invariants:
 //! - No request to the bucket is awaited under the partition's lock, or by a fetch.
 //! - A remote offset that cannot be read is an error. It is never skipped or out of range.
 //!
-//! A `Miss` means that a remote read has failed or is still downloading, and `retry_after_downloads` repeats a
-//! read until its downloads have ended. A *fault* is a failed remote read, which the health check
-//! reports.
+//! A `Miss` means that a remote read has failed or is still downloading.
 
 use super::history::RemoteOnlyRange;
 use super::{
@@ -53,7 +50,8 @@ impl Partition {
 pub struct TieredLog<'a>(&'a Partition);
 
 impl TieredLog<'_> {
-    /// A handle for reading this partition's remote tier through the manifest that `pointer` names.
+    /// A handle for reading this partition's remote tier. `pointer` names the manifest that lists
+    /// the remote objects.
     pub fn at(self, pointer: Pointer) -> TierRef {
         TierRef {
             topic: self.0.topic_id,
@@ -225,7 +223,8 @@ impl TieredLog<'_> {
 
     /// Looks up the end of a leader epoch in the remote tier, if the local log no longer has it.
     /// `local` is the local log's answer, and is returned if the bucket fails or is slow. That is
-    /// safe, because it makes no consumer of committed records move its position back.
+    /// safe, because its offset is never below the epoch's true end. A consumer that has read only
+    /// committed records therefore does not conclude that they were truncated.
     pub async fn epoch_end_in_tiers(
         self,
         requested: LeaderEpoch,
@@ -247,11 +246,11 @@ impl TieredLog<'_> {
         }
     }
 
-    /// Records a failed remote read, which the node's health check reports until that offset can be
-    /// read.
+    /// Records a failed remote read as a *fault*, which the node's health check reports until that
+    /// offset can be read.
     pub fn note_fault(self, offset: Offset, error: remote_tier::Error) -> Error {
         if self.0.tiers.set_fault(offset, error.clone()) {
-            // This wakes the leader's task, which repeats the read.
+            // This wakes the leader's upload task, which calls `retry_unreadable`.
             self.0.watchers.wake_all();
             purlin_base::error!(partition = %self.0.name, %offset, %error, "cannot read from the bucket");
         }

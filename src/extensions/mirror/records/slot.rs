@@ -44,8 +44,9 @@ pub(crate) struct Slot {
     /// The earliest time at which the source's leader is looked up again after a failure.
     retry_at: Instant,
     backoff: Duration,
-    /// The local high watermark that the next fetch waits for, so that at most two responses are
-    /// appended but not yet committed.
+    /// The next fetch waits until the local high watermark reaches this offset, which is normally
+    /// where the log ended before the last append. So the records of at most two fetch responses
+    /// are appended but not yet committed.
     awaited: Option<Offset>,
 }
 

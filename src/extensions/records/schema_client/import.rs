@@ -151,8 +151,9 @@ impl Contents {
     }
 
     /// Marks hidden subjects as unreadable. A listing hides the subjects that the user may not
-    /// describe, but the export's `ids` name them. Without `ids`, this asks for an unused subject
-    /// name, to learn whether the user may describe every subject.
+    /// describe, but the export's `ids` name them. Without `ids`, this asks for the versions of a
+    /// made-up subject. A refusal shows that the user may not describe every subject, so the
+    /// listing may be incomplete.
     async fn record_hidden_subjects(&mut self, ids: Option<&Ids>) -> Result<(), Error> {
         let is_unlisted = |scope: &Option<String>| {
             !self.configs.contains_key(scope) && !self.unreadable.contains_key(scope)
@@ -294,8 +295,9 @@ impl Plan {
             replaced.iter().filter_map(|key| target_side.versions.remove_entry(key)).collect_tree(),
         );
         permanent_deletions.reverse();
-        // An id that the target has deleted or reserved may be used again, if the source has the
-        // same schema under it.
+        // `retired` has the ids that the target has permanently deleted or reserved. The plan may
+        // register a version under such an id if both registries have the same GUID for it, since
+        // the id then keeps its meaning.
         ids.retired.retain(|id| source_ids.guids.get(id) != ids.guids.get(id));
         let reused = target_side
             .versions

@@ -213,8 +213,10 @@ impl Table {
     /// before that commit, so it can differ from the one that was read earlier.
     ///
     /// After an outage, an instance that still owns the stored epoch keeps it. Each new epoch adds
-    /// a snapshot, so an epoch for each retry would push useful snapshots out of the history. If a
-    /// commit from before the outage arrives late, the next commit finds the position moved.
+    /// a snapshot, so an epoch for each retry would push useful snapshots out of the history. A
+    /// commit that this instance sent before the outage may still reach the catalog afterwards. The
+    /// next commit then fails, because the stored position is no longer the one that this instance
+    /// expects.
     pub(super) async fn claim(&mut self) -> Result<(), Error> {
         self.view.access.catalog.probe().await?;
         self.view.reload().await?;
@@ -225,8 +227,9 @@ impl Table {
         self.begin_epoch().await
     }
 
-    /// Ends an epoch in which a failure may have left files, so that upkeep can delete them. No
-    /// file may be waiting for its commit.
+    /// Claims the next epoch if a failure may have left orphans in this one, because upkeep deletes
+    /// only the orphans of earlier epochs. The caller must have no uploaded file that it still
+    /// means to commit, since that would count as an orphan too.
     pub(crate) async fn end_epoch_if_orphans_possible(&mut self) -> Result<(), Error> {
         if std::mem::take(&mut self.may_have_orphans) {
             let expected_position = self.position.clone();

@@ -274,8 +274,9 @@ impl Sender {
         batch.close();
         queue.in_flight.insert(batch.order());
         queue.is_retry_in_flight = is_retry;
-        // The request is created only now, because `run` plans again without waiting whenever the
-        // plan has a request, even an empty one.
+        // The plan gets a request for the broker only once there is a batch for it. `run` plans
+        // again without waiting whenever the plan has a request, so an empty one would make it
+        // spin.
         let request = plan.requests.entry(node).or_default();
         request.bytes += batch.bytes();
         request.sent.push(InFlightBatch {

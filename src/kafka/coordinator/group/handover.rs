@@ -36,7 +36,8 @@ pub(super) const RESUMABLE_AGE_MS_MAX: i64 = 60_000;
 /// How long after its start a handover is remembered. The group gets no second handover in that
 /// time, so that a stuck member of the source cannot keep new members from joining.
 const REMEMBERED_MS: i64 = 300_000;
-/// The most members that a handover tracks. Others are awaited only while they send requests.
+/// The most members that a handover tracks. It does not wait for any further member to revoke its
+/// partitions, although that member's requests still prolong it.
 const MEMBERS_MAX: usize = 1_000;
 /// The heartbeat interval that members of the source are given during a handover.
 const HEARTBEAT_MS: i32 = 500;

@@ -16,7 +16,8 @@ use std::os::unix::fs::FileExt as _;
 enum SyncStatus {
     /// The change is not synced, so it survives or not at random.
     Unsynced,
-    /// The change is synced. It stays in the undo log because the sync of an earlier one failed.
+    /// The change is synced. It stays in the undo log because the sync of an earlier change failed.
+    /// To drop that earlier change, a power cut has to undo this one first, and redo it afterwards.
     Synced,
     /// The change is lost, because the sync that covered it failed.
     SyncFailed,

@@ -42,8 +42,9 @@ enum VictimFault {
     WalTail,
     /// Randomly chosen files are corrupted.
     AnyFiles,
-    /// The partitions are rolled back to a snapshot of the victim's last run. The metadata stays,
-    /// because only the late voter could reveal its rollback.
+    /// The partitions are rolled back to a disk snapshot that was taken since the victim last
+    /// started. Its metadata directory is not rolled back, because only the late node could reveal
+    /// that to the cluster.
     PartitionRollback,
     /// All data is rolled back to a copy from before a restart that the other nodes saw.
     Rollback,
@@ -158,7 +159,8 @@ impl AbsenceScenarios {
             return Ok(None);
         }
         testbed.crash(&[dead]).await?;
-        // The snapshot follows the crash, so that the dead voter's log cannot reveal the rollback.
+        // The victim's disk snapshot is taken after the voter has crashed. The voter then knows
+        // nothing newer about the victim, and cannot tell that it was rolled back to that snapshot.
         self.victim.snapshot_data(testbed).await?;
         if !testbed.expect_replacement(id, "the crash of a voter").await
             || !testbed.crash_all_once_in_sync().await?
@@ -235,7 +237,8 @@ impl AbsenceScenarios {
         if testbed.wait_settled().await.is_err() {
             return Ok(None);
         }
-        // Every node has to know the setting before the old records arrive.
+        // The victim publishes its retention in the metadata. A node that had not seen it yet would
+        // delete the canary's old records under its own, shorter retention.
         sleep(ADVICE_INTERVAL).await;
         let created = Canary::create(&testbed.world, "CreateTime", None).await;
         let Ok(canary) = created else { return Ok(None) };

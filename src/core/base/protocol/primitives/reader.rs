@@ -237,8 +237,9 @@ impl Reader {
                 self.budget = inner.budget;
                 self.small_entries_left = inner.small_entries_left;
             } else {
-                // The first field is charged more, because it allocates capacity for several. A
-                // vector that grows holds its old and its doubled allocation for a moment.
+                // A field is charged as 3 entries, because a vector that grows from n to 2n entries
+                // holds both allocations for a moment. The first field is charged as 5, because its
+                // push allocates capacity for several entries.
                 let fields = if unknown.is_empty() { 5 } else { 3 };
                 self.charge(fields, size_of::<(u32, Bytes)>())?;
                 unknown.push(tag, inner.frame);

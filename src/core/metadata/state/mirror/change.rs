@@ -4,9 +4,7 @@
 //!
 //! A *link* ties a local topic to its source topic. The copying ends by a *promotion* (planned) or
 //! a *failover* (without waiting for the source). The topic is then *open*: clients may write to
-//! it. A *fence* makes the source topic refuse writes. A *failback* turns the former source topic
-//! into a copy of the topic that replaced it. A mirror's `intake` says whether it still takes on
-//! the source's new topics. A partition's *fork* is the offset at which its copy ended.
+//! it.
 
 use super::truncation::truncated;
 use super::{Checkpoint, Fence, Fork, Intake, Link, Login, Mirror, NoteKind, Phase, Settings};
@@ -48,8 +46,8 @@ pub struct Origin {
     pub config_keys: BTreeSet<String>,
 }
 
-/// One topic of a failback. The local topic is truncated, and becomes a copy of the topic that
-/// replaced it.
+/// One topic of a *failback*. The local topic was once the source of a mirror. It is truncated, and
+/// becomes a copy of the topic that replaced it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Return {
     /// The topic that replaced the local one, and that is now its source.
@@ -111,10 +109,12 @@ pub enum Step {
     /// Copies the configs of groups. Each item has a group, the change of its configs, and the
     /// values that count as copied from the source afterwards.
     GroupConfigs(Vec<(String, NamedUpdate, ConfigMap)>),
-    /// As `Create`, but it can also truncate below a log start or within a remote tier, for which
-    /// it carries shortened manifests. It applies to all topics or to none.
+    /// As `Create`, but it can also truncate below a log start or within a remote tier, in which
+    /// case the map locates the partition's new manifest, which ends where the log is truncated. It
+    /// applies to all topics or to none.
     FailBack(Box<Mirror>, Vec<Return>, BTreeMap<PartitionId, Pointer>),
-    /// Records whether a failover fences the sources of these topics.
+    /// Records whether a failover *fences* the sources of these topics, which makes them refuse
+    /// writes.
     OrderFences(Vec<TopicId>, Fence),
     /// Updates fences. Each item has a topic, the state that its fence must still be in, and the
     /// next state (`None` removes the fence).
@@ -124,8 +124,8 @@ pub enum Step {
     /// Records the ids of source topics that had none when they were linked. Each item has the
     /// local id and the source's id.
     Identify(Vec<(TopicId, TopicId)>),
-    /// Sets or, with `None`, removes the texts that the mirror keeps about named items, such as
-    /// users or schema subjects.
+    /// Sets or, with `None`, removes the mirror's notes of one kind. Each item has the name of what
+    /// the note is about, such as a user or a schema subject, and the note's text.
     Note(NoteKind, Vec<(String, Option<String>)>),
 }
 
@@ -156,7 +156,9 @@ struct MirrorEditor<'a> {
 }
 
 impl MirrorEditor<'_> {
-    /// Applies the step. It returns `None` where the step does not fit the state.
+    /// Applies the step. It returns `None` where the step does not fit the state. Several steps
+    /// depend on the mirror's `intake`, which says whether it still takes on the source's new
+    /// topics.
     fn step(&mut self, step: Step) -> Option<()> {
         use Phase::{Copying, Ending, Open, Promoting, Returning};
         match step {

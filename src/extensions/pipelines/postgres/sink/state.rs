@@ -269,8 +269,9 @@ impl State {
 
     /// Fails if a truncation of the whole table would delete the rows of another pipeline.
     ///
-    /// The other pipeline may copy the same records, as this one did under a former name. If it has
-    /// not reached the truncation yet, that applies to all its rows too, so this does not fail.
+    /// There is one exception. The other pipeline may copy the same source table from the same
+    /// topics, for example if it is this pipeline under a former name. If it has not reached the
+    /// truncation yet, all its rows are older than the truncation, and may be deleted.
     pub(super) async fn require_sole_writer(
         &self,
         client: &Client,
@@ -346,9 +347,10 @@ impl State {
             ON CONFLICT (pipeline, target, generation)
             DO UPDATE SET commit_lsn = excluded.commit_lsn, change = excluded.change";
         let mut rejected = Vec::new();
-        // `sequenced` has what orders a record relative to truncations. `has_mismatched_record_key` says that
-        // its Kafka key is not the row's primary key. `scales` has the decimal places of the key's
-        // numbers, for columns that store 1.0 and 1.00 alike.
+        // A change's `sequenced` places it before or after a truncation.
+        // `has_mismatched_record_key` says that the record's Kafka key is not the row's primary
+        // key. `scales` has the decimal places of the key's numbers, for columns that store 1.0 and
+        // 1.00 alike.
         let needs_marks = |change: &Change<'_>| {
             change.sequenced.needs_order()
                 || change.has_mismatched_record_key

@@ -272,8 +272,9 @@ impl Definition {
                 return Some(format!("column {name} was added again"));
             }
             // Older rows may have values in an added column in three cases: it has a constant
-            // default, a volatile default has rewritten the table, or its number is old because it
-            // used to be a generated column.
+            // default, a volatile default has rewritten the table, or it used to be a generated
+            // column. In the last case its attribute number existed already in `old`, which did not
+            // count it among `columns`.
             if added.is_backfilled || is_rewritten || *number <= old.last_number {
                 return Some(format!("column {name} was added, and older rows may have values"));
             }
