@@ -269,8 +269,8 @@ impl RunningNode {
             if let Some(flush_deadline) = flush_deadline
                 && parts.metadata.image().state().broker_count() == 1
             {
-                // A single node flushes again, because no other leader uploads what has arrived
-                // since.
+                // Clients may have produced more records since the upload in `leave`. A cluster's
+                // only node uploads those now, because no other node takes over and does it.
                 let _ = tokio::time::timeout_at(
                     flush_deadline,
                     purlin_catalog::flush(&parts.extensions.catalog),
@@ -287,7 +287,8 @@ impl RunningNode {
         });
         parts.reconciler.fetchers.stop();
         let can_stop_cleanly = control.block_on(await_open_logs(&parts.reconciler));
-        // This saves which records the node has acknowledged as a leader, but not yet committed.
+        // This saves which records the node has acknowledged as a leader, but not yet committed. If
+        // the next leader lacks them, this node keeps a copy when it later truncates its log.
         parts.reconciler.record_promised();
         let mut failures = close_logs(&parts.reconciler);
         if let Err(error) = control.block_on(parts.metadata.shutdown()) {
@@ -421,7 +422,6 @@ fn close_logs(reconciler: &Reconciler) -> Vec<String> {
         let name = partition.topic_partition().clone();
         let before = partition.checkpoints().checkpoint();
         let result = partition.close();
-        // A panic in another thread cannot leave the map or the list half changed.
         let mut guard = closed.lock();
         match result {
             Ok(Some(checkpoint)) => {

@@ -9,7 +9,8 @@
 //! Invariants:
 //! - No unknown key is ignored silently. A misspelled one is an error with a suggestion, in every
 //!   source.
-//! - A key that is removed from the config file does not stay in force through `node.toml`.
+//! - `node.toml` saves the config file's values too. If the operator removes a key from the config
+//!   file, a start with that file also drops the saved value.
 //!
 //! Loading never binds a port or creates a file, and reads only the settings files.
 

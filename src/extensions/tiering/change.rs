@@ -1,8 +1,8 @@
 //! Builds the next manifest of a partition's tier, stores it and commits it.
 //!
 //! A *tier* is a partition's records in the bucket. Its *manifest* lists *blocks*, which are ranges
-//! of records in objects, and *index pages*, which list further entries. The metadata has a
-//! *pointer* to the manifest, and a *head* repeats that pointer in the bucket.
+//! of records in objects, and *index pages*, which list further entries. The cluster's metadata has
+//! a pointer to the manifest.
 
 use super::policy::ExpiryPolicy;
 use super::proof::AccessIntent;
@@ -56,8 +56,8 @@ impl<'a> PartitionTier<'a> {
         })
     }
 
-    /// Returns a copy that addresses the partition's snapshot `id` instead of its tier. A snapshot
-    /// is a copy of local records that is uploaded for a restore point.
+    /// Returns a `PartitionTier` that addresses the partition's snapshot `id` instead of its tier.
+    /// A snapshot holds local records that are uploaded for a restore point.
     pub(super) fn in_snapshot(&self, id: ClusterId) -> Result<Self, Error> {
         let store = self.tiering.store()?.snapshots(self.prefix)?;
         let home = Home::new(id, self.home.topic);
@@ -74,8 +74,9 @@ impl<'a> PartitionTier<'a> {
         Objects { store: &self.store, home: &self.home, index: self.index }
     }
 
-    /// Checks that this cluster still holds the bucket, which another copy of the cluster could
-    /// have taken over. Call it before every write and deletion.
+    /// Checks that this cluster still holds the bucket, which another copy of the cluster (such as
+    /// a clone started from copied disks) could have taken over. Call it before every write and
+    /// deletion.
     pub(super) async fn check_claim(&self) -> Result<(), Error> {
         let intent = AccessIntent::Write(Some(self.home.topic));
         self.tiering.check_claim(self.prefix, intent).await
@@ -190,7 +191,8 @@ impl ManifestDraft<'_> {
 
     /// Stores and commits the manifest. With `evict`, its end also becomes the local log start, so
     /// that replicas may delete the records below it from their disks. Returns the objects that may
-    /// be deleted once the head for this manifest is written.
+    /// be deleted once the head for this manifest is written. The head is the object that repeats
+    /// the manifest's pointer in the bucket.
     pub(super) async fn commit(mut self, evict: bool) -> Result<Vec<Entry>, Error> {
         let tier = self.tier;
         let pointer = self.store().await?;

@@ -147,8 +147,9 @@ impl Database {
             let (mut transport, config) =
                 Transport::open(&self.endpoint, &self.config, action).await?;
             transport.request_replication();
-            // The driver is used only to log in, and is dropped. That loses no buffered input,
-            // because the server now waits for a command.
+            // tokio-postgres only logs in, and the caller then uses the transport directly. No
+            // input is lost with the library's read buffer, because the server now waits for a
+            // command.
             drop(config.connect_raw(&mut transport, EstablishedTls).await.or_cannot(action)?);
             Ok(transport)
         };
@@ -184,7 +185,7 @@ async fn with_connect_timeout<T>(
     tokio::time::timeout(limits::CONNECT_TIMEOUT, step).await.map_err(timed_out)?
 }
 
-/// Decodes `%` escapes. Unlike the library, this rejects a `%` that begins no escape.
+/// Decodes `%` escapes. Unlike `percent_decode_str`, this rejects a `%` that begins no escape.
 fn percent_decode(text: &str) -> Option<String> {
     let decoded = percent_decode_str(text).decode_utf8().ok()?;
     (decoded.len() + 2 * text.matches('%').count() == text.len()).then(|| decoded.into_owned())

@@ -3,8 +3,7 @@
 //!
 //! - A snapshot referenced the file, and no snapshot in the committed metadata still does.
 //! - An earlier epoch of this pipeline wrote the file, and no snapshot references it now that the
-//!   current epoch is committed. Such a file is an *orphan*, and the search for orphans is a
-//!   *sweep*.
+//!   current epoch is committed. Such a file is an *orphan*.
 //!
 //! An *epoch* is a number that a writer of the pipeline raises to fence earlier writers.
 
@@ -25,8 +24,8 @@ use tokio::time::Instant;
 const ROUND_SNAPSHOTS: i64 = 50;
 const ROUND_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The least time between two warnings. It is also the pause before a failed sweep or a failed
-/// merge of manifests is tried again.
+/// The least time between two warnings. It is also the pause before a failed sweep (the search for
+/// orphans) or a failed merge of manifests is tried again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The state of a table's maintenance, which expires snapshots and deletes unreferenced files.
@@ -44,7 +43,7 @@ pub(super) struct Upkeep {
     expired_manifest_lists: BTreeSet<String>,
     /// Whether the orphaned files of earlier epochs have been deleted.
     has_deleted_orphans: bool,
-    /// When the last sweep began.
+    /// When the last search for orphans began.
     last_sweep: Option<Instant>,
     /// When merging the table's manifests last failed.
     last_failed_merge: Option<Instant>,
@@ -139,8 +138,9 @@ impl Upkeep {
             || view.metadata().snapshots().len() + EXPIRED_MAX <= before)
     }
 
-    /// Commits the expiry of snapshots, without adding a snapshot or changing the position. After a
-    /// failure, the next round tries again.
+    /// Commits the expiry of snapshots, without adding a snapshot or changing the pipeline's
+    /// position (its epoch and offsets, which the table stores). After a failure, the next round
+    /// tries again.
     async fn expire(&mut self, view: &mut TableView) -> Result<(), Error> {
         let ownership = HistoryOwnership::of(view, self.expires_history);
         let kept_from = ownership.kept_from(view.metadata());

@@ -156,7 +156,8 @@ impl Shares {
 
     /// Returns the group's progress in every partition of its topics, each with its lag where
     /// known. Finished offsets are those that are not delivered again. With `with_finished`, their
-    /// exact ranges are listed. Without it, only the total length of the listed ranges is right.
+    /// exact ranges are listed. Without it, the ranges may be summarised: the number of offsets in
+    /// them is right, which is enough for the lag, but their positions may not be.
     pub async fn progress(
         self: &Arc<Self>,
         group: &str,

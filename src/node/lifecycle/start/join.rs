@@ -32,8 +32,9 @@ pub(super) fn join_cluster(
     seed_policy: SeedPolicy,
 ) -> Result<Option<(Ownership, Membership)>, Error> {
     let is_joining = startup.dir.joining().is_some();
-    // Seeds are the configured addresses of other nodes. `Candidate::retry_until_seed_responds` may retry an
-    // operation for as long as no seed responds.
+    // Seeds are the configured addresses of other nodes. While no seed responds, the `Candidate`
+    // repeats the steps below that need one, if this node waits indefinitely or a seed is about to
+    // found a cluster.
     let candidate = Candidate {
         own: Newcomer { incarnation: startup.incarnation, would_create_cluster: false },
         seeds: startup.config.seeds.clone(),
@@ -88,7 +89,7 @@ fn known_hosts(startup: &Startup) -> Vec<String> {
 /// Asks the seeds until the cluster has let this directory in. Returns the seed that did.
 fn obtain_admission(startup: &mut Startup, candidate: &Candidate<'_>) -> Result<HostPort, Error> {
     let trust = startup.trust();
-    // The guest asks the seeds about the cluster before this node has an id there.
+    // This node has no id in the cluster yet, so it asks the seeds about the cluster as a `Guest`.
     let guest = match &startup.security {
         Some(security) => security.guest()?,
         None => Guest::new(startup.dir.root(), None, false),

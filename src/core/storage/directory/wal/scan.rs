@@ -3,7 +3,8 @@
 //!
 //! Each entry holds the batches of one flush of one log. It begins with its file's salt, a random
 //! number by which entries are found. An entry with a higher generation cancels its log's earlier
-//! entries.
+//! entries. A log begins a new generation before it is truncated, for example, so that replay does
+//! not bring the removed records back.
 //!
 //! Files are scanned through a *mask*: reading a bad disk block then returns corrupt bytes instead
 //! of an error.
@@ -23,8 +24,8 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Eight bytes that differ from the salt in at most this many bits count as the remains of an
-/// entry.
+/// If eight bytes after the last entry differ from the salt in at most this many bits, `is_torn`
+/// takes them for the damaged start of a further entry.
 const SALT_BITS_WRONG_MAX: u32 = 8;
 
 /// An entry in a file.
@@ -154,8 +155,8 @@ impl Contents {
             log_entries.entries.clear();
         }
         (log_entries.generation, log_entries.topic_id) = (generation, topic_id);
-        // A corrupt entry is kept if it was durable, because it still proves that its records were
-        // flushed.
+        // An entry with corrupt batches is kept if it was durable. Replay does not copy those
+        // batches, but learns from the intact header that their offsets had been flushed.
         if !stored.bytes.is_empty() && (is_intact || was_durable) {
             log_entries.entries.push(stored);
         }

@@ -1,12 +1,10 @@
 //! How the file source continues in files that were replaced by a copy of themselves, as `rsync`
-//! and editors do it. To *follow* a file is to read it from a position onwards, and a *log* is a
-//! file with its rotated predecessors.
+//! and editors do it.
 //!
 //! A new file, the *copy*, takes over the read position of the *original*, the file that it has
 //! replaced. The copy must begin with what was read of the original, and must not be a fresh file
 //! that merely starts with the same lines. The original stays open, because a writer may still
-//! append to it. A `Tail` is an open file that is being followed, and a `Mark` is an offset with
-//! checksums of the content before it.
+//! append to it.
 
 use super::Follower;
 use crate::error::Error;
@@ -28,15 +26,17 @@ const COMPARED_BYTES: usize = 1024 * 1024;
 type Listed = BTreeMap<FileId, Entry>;
 
 impl Follower {
-    /// Follows the copies among `new`, which is sorted by age, and returns the other files.
+    /// Starts to follow (read) each copy among `new` from its original's position, and returns the
+    /// other files. `new` is sorted by age.
     pub(super) fn without_replacements(
         &mut self,
         new: Vec<DiscoveredFile>,
         listed: &Listed,
     ) -> Result<Vec<DiscoveredFile>, Error> {
-        // A copy may have the inode of another file's original, and would overwrite the position
-        // that is stored under that inode. So all copies take their originals' positions before any
-        // is followed.
+        // Positions are stored by inode, and the file system reuses inodes. If the copy of `a.log`
+        // got the inode of the deleted `b.log`, following it would overwrite the position that the
+        // copy of `b.log` needs. So all copies take their originals' positions before any is
+        // followed.
         let inherited: Vec<_> = new
             .iter()
             .map(|discovered| self.take_position_of_absent_original(discovered, listed))
@@ -51,8 +51,9 @@ impl Follower {
             if let Some(position) = position {
                 self.follow(discovered, position);
             } else {
-                // Unread earlier versions of this file are dropped. Several copies can replace each
-                // other during an outage, and the last has all lines.
+                // A file can be replaced several times before any version of it is read. The last
+                // version has all lines, so the earlier ones are dropped, or their lines would be
+                // sent twice.
                 kept.retain(|earlier| {
                     listed.contains_key(&earlier.id())
                         || earlier.handle.entry != discovered.handle.entry
@@ -121,8 +122,8 @@ impl Follower {
         Ok(Some(inherited))
     }
 
-    /// The open files that are no longer listed, and that `copy` may have replaced, judging by
-    /// their names.
+    /// The files that are open and being followed (`Tail`), that are no longer listed, and that
+    /// `copy` may have replaced, judging by their names.
     fn open_originals<'a>(
         &'a self,
         copy: &'a DiscoveredFile,
@@ -147,8 +148,9 @@ impl Follower {
     }
 }
 
-/// Whether `copy` has the name of the original, or a rotated name of the same log. A log that is
-/// rotated on another machine arrives as such copies.
+/// Whether `copy` has the name of the original, or a rotated name of the same log, such as
+/// `app.log.1` for `app.log`. If a log is rotated on another machine and then synced here, the
+/// lines of the original arrive in a new file with the rotated name.
 fn may_replace(copy: &DiscoveredFile, original: &Position, listed: &Listed) -> bool {
     let entry = &copy.handle.entry;
     let is_rotation_of = |log: &Path| {

@@ -1,12 +1,11 @@
 //! Decides which records of a share-partition a ShareFetch gets.
 //!
-//! *Active* records are tracked in `Runs`, and only they can be acquired. *Waiting* records are
-//! kept in a compact set until they are activated. A *run* is a range of consecutive offsets with
-//! the same state. A *poison* record fails on every delivery.
+//! Only *active* records can be acquired. `Runs` tracks them as ranges of consecutive offsets with
+//! the same state. *Waiting* records are kept in a compact set until they are activated.
 //!
-//! Under *key order*, the records of one key are delivered one at a time, so each becomes ready
-//! when the previous one has finished. Such a record is a *repeat*, and so is a retry. All others
-//! are *fresh*.
+//! In a group that delivers in key order, the records of one key are delivered one at a time, so
+//! each becomes ready when the previous one has finished. Such a record is a *repeat*, and so is a
+//! retry. All others are *fresh*.
 //!
 //! The caller asks what to read ([`SharePartition::next_read_range`]), reads without the state's
 //! lock, and offers the batches ([`SharePartition::acquire`]), which decides again from the current
@@ -53,10 +52,11 @@ pub(crate) struct Acquisition {
     is_first_in_response: bool,
     /// The offsets below this one were offered already.
     cursor: Offset,
-    /// The offsets below this one cannot be read now.
+    /// The fetch skips the offsets below this one. `resume_fetch_at` raises it to the start of the
+    /// local log if earlier records are only in the bucket, and cannot be read from there now.
     readable_from: Offset,
     /// The delivery count that all records of this fetch must have, if they are suspected to be
-    /// poison.
+    /// poison. A poison record is one that fails on every delivery.
     suspect_delivery_count: Option<u16>,
     /// Whether the fetch has a suspected poison record on its last allowed delivery.
     is_last_attempt: bool,
@@ -148,9 +148,10 @@ impl Acquisition {
     }
 
     /// Returns whether this fetch may take records of `run`, and lowers the fetch's limit if they
-    /// may be poison. This isolates a poison record. From half the delivery limit on, each delivery
-    /// is half as large as the one before and holds no other records, and the last attempt is
-    /// alone.
+    /// may be poison. This isolates a poison record. Records are suspect once `run.deliveries`
+    /// reaches half of `delivery_limit`, and are then sent only with records of the same delivery
+    /// count. With a limit of 5, a record that was delivered three times among 100 is next sent
+    /// among 50, and the fifth time alone.
     fn try_admit(&mut self, policy: &Policy, run: &Run) -> bool {
         let limit = policy.delivery_limit;
         let is_suspect = limit > 2 && run.deliveries >= limit.div_ceil(2);
@@ -190,7 +191,8 @@ struct Capacity {
     locks: i64,
     /// Offsets that may be added to the tracked ones.
     trackable: i64,
-    /// The same as `trackable`, but for a fetch that rounds up to the end of a batch.
+    /// The same as `trackable`, but for a fetch that is not `is_exact`. Such a fetch takes the rest
+    /// of a batch even if that exceeds its record limit.
     trackable_if_rounding_up: i64,
 }
 

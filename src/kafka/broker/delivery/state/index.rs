@@ -2,12 +2,9 @@
 //!
 //! A *job* is a record that a share group delivers. The index consists of *pages*, each of which
 //! lists jobs in order of offset. The share coordinator, called the *store* here, keeps the pages.
-//! A *refresh* is a periodic call of `refresh_index`, and a *letter* is the dead letter of a job
-//! that was given up.
 //!
-//! A *load* restores a share partition on a new leader. A *run* is a range of consecutive records
-//! that have the same delivery state. Pages are appended as jobs begin to wait for delivery, and
-//! all are rewritten once most of their jobs are finished.
+//! Pages are appended as jobs begin to wait for delivery, and all are rewritten once most of their
+//! jobs are finished.
 //!
 //! Invariants:
 //! - A page states only facts about the log, so one that is stale or overlaps another does no harm.
@@ -33,10 +30,11 @@ const PAGE_JOBS_MIN: usize = 128;
 const WRITE_JOBS_MAX: usize = 4 * PAGE_JOBS_MAX;
 const WRITE_DELETIONS_MAX: usize = 256;
 
-/// Jobs whose keys a load prefetches together.
+/// The number of jobs whose keys a new leader prefetches together while it loads the partition.
 const PREFETCH_JOBS: usize = 128;
 
-/// Refreshes to skip after the store had no space for a page.
+/// After the store had no space for a page, `refresh_index` asks for no write until it has been
+/// called this many times. It is called periodically.
 const REFRESHES_SKIPPED_WHEN_FULL: u8 = 30;
 
 /// Which fields a page's jobs have. That depends on the group's settings when it was written.
@@ -86,7 +84,7 @@ pub(crate) struct Index {
     end: Option<Offset>,
     /// Whether the next write to the store must include pages.
     is_due: bool,
-    /// Refreshes that are still to be skipped.
+    /// Counts the calls of `refresh_index` down from `REFRESHES_SKIPPED_WHEN_FULL`.
     refreshes_to_skip: u8,
     /// For the write in flight, the offset from which it lists jobs, and the pages that it deletes.
     write_in_flight: Option<(Offset, Vec<Offset>)>,
@@ -167,8 +165,10 @@ impl<P: Iterator<Item = Page>> IndexLookup<P> {
         }
     }
 
-    /// Returns the entry for `offset`, or `None` from the first miss on. A missing dead letter is
-    /// no miss: it may have been left out because its key was no longer known or needed.
+    /// Returns the entry for `offset`, or `None` from the first miss on. `is_letter` means that the
+    /// job was given up, and waits for its dead letter to be written. It is no miss if a page skips
+    /// such a job, because an earlier leader may have left it out when its key was no longer known
+    /// or needed.
     pub(super) fn take(&mut self, offset: Offset, is_letter: bool) -> Option<ScannedRecord> {
         loop {
             let jobs = self.jobs.as_mut()?;
@@ -221,21 +221,22 @@ impl Policy {
         PageContents { has_keys: self.is_ordered, has_times: self.has_delays }
     }
 
-    /// The most keys that a load can learn from so many pages.
+    /// The most keys that a new leader can learn from an index of `pages` pages.
     pub(super) fn keys_max(&self, pages: usize) -> usize {
         let tracked = usize::try_from(self.tracked_max).unwrap_or(0);
         if self.is_ordered { tracked.min(pages * PAGE_JOBS_MAX) } else { 0 }
     }
 
-    /// Whether the records of `run` may be listed in a page. They must be unfinished, and this
-    /// leader must know all that the next leader would need of them.
+    /// Whether `run`, a range of records with the same delivery state, may be listed in a page. Its
+    /// records must be unfinished. This leader must also know the keys and due times that the group
+    /// needs, because the next leader takes them from the page instead of the log.
     fn can_list(&self, run: &Run) -> bool {
         match (run.state, run.readiness) {
             (State::Finished | State::Archiving(Cause::Removed), _)
             | (_, Readiness::Unread | Readiness::Gone) => false,
-            // In a group that delivers in key order, a job that waits for its letter or has left
-            // the log is listed only if its key is known. A job that waits for its letter drops its
-            // key after a while, and a job may have left the log before its key was read.
+            // In a group that delivers in key order, a job that waits for its dead letter or has
+            // left the log is listed only if its key is known. A job that waits for its dead letter
+            // drops its key after a while, and a job may have left the log before its key was read.
             (State::Archiving(_), _) | (_, Readiness::Removed) => {
                 run.key.is_some() || !self.is_ordered
             }

@@ -80,8 +80,9 @@ pub(in crate::kafka) async fn handle(
             ));
         }
         match describe_resource(&broker.context, &image, resource) {
-            // Outdated configs are refused, except a broker's, because tools read those to identify
-            // a node that has no quorum and only serves reads.
+            // A node that restarted without a quorum only serves reads, and its configs may be
+            // outdated. It still describes a broker's configs, because tools read those to identify
+            // the node.
             _ if is_outdated && resource.resource_type != resources::BROKER => {
                 result.error_code = ErrorCode::LeaderNotAvailable;
                 result.error_message = Some(Str::from_static(OUTDATED_MESSAGE));
@@ -212,8 +213,9 @@ fn entries(
         }
         // Of the defaults of all brokers, only what was set is listed.
         ConfigResource::BrokerDefault => {
-            // This node's static settings are left out, because they would hide the cluster-wide
-            // defaults that an upgrade has stored.
+            // A node's own static setting overrides a cluster-wide default that an upgrade has
+            // stored. This node's static settings are left out, so that such a default is still
+            // listed.
             let none = StaticConfigs::default();
             let all = image.config_layers(None, context.node_id, &none).describe_broker();
             Ok(all.into_iter().filter_map(cluster_default).collect())
