@@ -145,8 +145,9 @@ impl Peers {
             return Err(Error::Unreachable { address: format!("node {node}"), reason });
         };
         let peer = self.pool.control(node, &address);
-        // The call runs on the control runtime, because it may open the connection that heartbeats
-        // share.
+        // The call runs on the control runtime, because it may open the control connection to the
+        // node. Heartbeats use that connection too, so it must not live on a runtime that a hung
+        // disk can block.
         let response = spawn::run_on(&self.control, "peer call", async move {
             let _slot = slot;
             peer.service(service, payload, limit).await

@@ -91,7 +91,8 @@ pub(super) trait Cluster {
     async fn ticket(call: Call) -> CallResponse;
     /// A call about the dead-letter records or the statistics of share groups.
     async fn delivery(call: Call) -> CallResponse;
-    /// The administrator's login, for a node that has none.
+    /// Asks for the administrator's password. The caller is a node whose stored login is missing or
+    /// outdated.
     async fn login(call: Call) -> CallResponse;
     /// The end offsets and next records of partitions, for the positions and lag of consumer
     /// groups.

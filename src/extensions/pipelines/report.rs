@@ -189,7 +189,8 @@ pub struct Report {
     runs: Mutex<BadRuns>,
     /// The help text of each gauge, by the gauge's name.
     help: Mutex<BTreeMap<&'static str, &'static str>>,
-    /// Warnings about input that the source holds back. They are logged at a clean stop.
+    /// Warnings about input that the source cannot deliver yet, such as a file's last line that has
+    /// no newline. They are logged at a clean stop.
     unfinished: Mutex<Vec<String>>,
 }
 
@@ -260,7 +261,8 @@ impl Report {
         act(&mut self.runs.lock())
     }
 
-    /// Copies the runs of bad records to the status, because their records will not be read again.
+    /// Copies the runs of bad records to the status. Call it once their records are committed, so
+    /// that `rewind_bad_runs` keeps them in the count.
     pub(super) fn commit_bad_runs(&self) {
         let runs = self.runs.lock().clone();
         self.update(|status| status.bad_runs = runs);

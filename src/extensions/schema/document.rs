@@ -305,7 +305,8 @@ impl Node {
     }
 }
 
-/// Appends a JSON string with Java's escapes, on which the GUID of a schema depends.
+/// Appends a JSON string, escaped as Java does it. A schema's GUID is computed from its text, so
+/// other escapes would give the same schema another GUID.
 pub(super) fn write_string(out: &mut String, text: &str) {
     out.push('"');
     let mut copied = 0;

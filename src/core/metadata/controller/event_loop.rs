@@ -179,7 +179,8 @@ impl EventLoop {
         let mut term_state = TermState::new(self, &image);
         self.has_been_controller = true;
         let mut ticks = coalesced_timer::interval(Duration::from_millis(self.options.heartbeat_ms));
-        // A node without a transport gets no heartbeats, so it must not expire sessions.
+        // `disconnections` is `None` if this node has no network to other nodes. It then gets no
+        // heartbeats from them, so it must not expire sessions.
         let sees_disconnections = self.peers.disconnections().is_some();
         let rebalance_interval = Duration::from_secs(self.options.rebalance_interval_s.max(1));
         let mut rebalance =
@@ -326,10 +327,11 @@ impl TermState {
             this.unconfirmed = UnconfirmedBrokers::of(others());
         }
         if let Some((predecessor, silence)) = predecessor {
-            // The previous controller gets a shorter first session, so that it is fenced sooner. It
-            // may still rely on a full session from an earlier controller. `silence` is the time
-            // since it was last heard from. Only that much of the session has certainly elapsed, so
-            // the reduction is no larger.
+            // The previous controller gets a shorter first session, so that it is fenced sooner.
+            // But its broker may still count on a full session that an earlier controller granted,
+            // and must not be fenced before that ends. At least `silence`, the time since it was
+            // last heard from, has passed of such a session. So the session is shortened by
+            // `min(reduction_ms, silence)`.
             let reduction_ms = own_session_reduction_ms(options.session_timeout_ms);
             this.liveness
                 .shorten_session(predecessor, reduction_ms.min(silence.as_millis() as u64));
@@ -581,8 +583,9 @@ impl TermState {
             beat.ready &= !stalled;
             self.step(Input::Heartbeat(beat));
         }
-        // The demotion is not updated while a proposal is in flight, because a change that is built
-        // on the current image would undo that proposal.
+        // The demotion is not updated while a proposal is in flight, because a fencing change sets
+        // both `fenced` and `in_controlled_shutdown`. It would copy `fenced` from the current
+        // image, and so unfence a broker that the proposal fences.
         if !broker.fenced && !self.is_proposing_fencing {
             let demoted = self.fitness.demotes(image.state(), node);
             if demoted != broker.in_controlled_shutdown {
@@ -624,10 +627,11 @@ impl TermState {
         self.voter_timeout.silent_nodes(self.now_ms(), &self.liveness, &self.fitness, is_exempt)
     }
 
-    /// Fences the brokers that stayed unconfirmed. Brokers with a deferred registration send no
-    /// heartbeats, so [`Liveness`] assumes that this controller is cut off and expires no session.
-    /// A deferred registration from another node proves that this controller is reachable, and
-    /// without one nobody is fenced here.
+    /// Fences the brokers that are still unconfirmed one session timeout after the term began.
+    /// [`Liveness`] may not do that: brokers with a deferred registration send no heartbeats, and
+    /// if it misses those of most voters, it assumes that this controller is cut off and expires no
+    /// session. A deferred registration from another node proves that this controller is reachable,
+    /// and without one nobody is fenced here.
     fn fence_unconfirmed(&mut self) {
         let is_reachable =
             self.deferred_registrations.keys().any(|id| *id != self.proposer.node_id);

@@ -65,9 +65,10 @@ impl ColdStart {
         self.stop.filter(|_| !self.is_over())
     }
 
-    /// Notes a candidacy, and returns the term that the candidate skips to, if any. Skipping avoids
-    /// a term that an absent member may know: see [`TermSkip`]. `misses_a_term` says that some
-    /// voter has not reported its term.
+    /// Notes a candidacy, and returns the term that the candidate skips to, if any. If this
+    /// member's files are an old copy, it may have forgotten terms that an absent member still
+    /// knows, and skipping keeps it from using one of them again: see [`TermSkip`]. `misses_a_term`
+    /// says that some voter has not reported its term.
     pub(super) fn fresh_term(
         &self,
         local_id: u64,
@@ -174,8 +175,9 @@ async fn poll_members(
         silent_learners: Vec::new(),
         stopped_cleanly: BTreeSet::new(),
     };
-    // A replacement of a voter may be unknown to those that responded, unless all voters responded
-    // or one of them has kept running.
+    // A voter that was replaced, and one whose disk was rolled back to before that replacement, can
+    // together look like a quorum. That is ruled out if all voters responded, or if one of them has
+    // kept running, which this probe asks.
     if member_responses.may_miss_replacement() {
         let responses = join_all(poll.keys().copied().map(&query)).await;
         member_responses.has_running_voter =

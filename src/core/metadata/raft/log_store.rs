@@ -183,7 +183,8 @@ pub(super) fn make_dir(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
     for ancestor in dir.ancestors().skip(1) {
         let ancestor = if ancestor.as_os_str().is_empty() { Path::new(".") } else { ancestor };
         match disk.sync_dir(ancestor) {
-            // Directories that others own were there before this program.
+            // This process may not open the ancestor, so it did not create it, and the names in it
+            // and above it need no sync.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => break,
             result => result.map_err(Error::io(ancestor))?,
         }
@@ -278,8 +279,8 @@ impl LogStore {
             has_slot_format: AtomicBool::new(slots.is_some()),
             member_context: OnceLock::new(),
         });
-        // Entries that were found may be acknowledged from now on, so the flush mark must cover
-        // them.
+        // From now on, this member may acknowledge to a leader the entries that the scan found. The
+        // flush mark must cover them, so that a later start notices if they are lost.
         inner.advance_flushed();
         let (writer, thread) = Writer::start().map_err(Error::io(&path))?;
         Ok((Self { inner, writer }, LogBounds { purged, last }, thread))
@@ -576,9 +577,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(committed)
     }
 
-    /// Returns only after the sync, although openraft allows more. It would otherwise replicate and
-    /// apply entries that a power loss can take from this log, and the next start would mistake
-    /// that loss for a disk that was restored from an older copy.
+    /// Returns only after the sync, although openraft allows an earlier return. After an early
+    /// return, openraft would replicate and apply entries that a power loss can take from this log,
+    /// and the next start would mistake that loss for a disk that was restored from an older copy.
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,

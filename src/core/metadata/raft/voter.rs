@@ -4,10 +4,9 @@
 //! member stops following for good once a leader contradicts an entry that it has applied.
 //!
 //! The *lease* is the time after a leader's last call during which a voter refuses to elect
-//! another. In a *release*, a leader gives up its role and ends that lease early. The *cold start*
-//! lasts from this member's start until it has seen the quorum work. Two logs hold different
-//! *histories* if they have committed different entries. A `Vote` is openraft's: a term and a node,
-//! and it is `committed` once that node leads.
+//! another. The *cold start* lasts from this member's start until it has seen the quorum work. Two
+//! logs hold different *histories* if they have committed different entries. A `Vote` is
+//! openraft's: a term and a node, and it is `committed` once that node leads.
 
 use super::super::state::{State, divergence_advice};
 use super::super::{Image, RaftTiming};
@@ -53,7 +52,8 @@ pub(crate) struct Voter {
     pub(super) conflicts: Conflicts,
     /// The log id of the last committed membership change, as this member found it at its start.
     committed_membership_at_start: OnceLock<Option<LogId>>,
-    /// The broker epoch with which this node was last unfenced before the start.
+    /// The broker epoch with which this node was last unfenced before the start. A leader's
+    /// snapshot that knows only an earlier epoch is of another history.
     served_epoch_at_start: OnceLock<Option<BrokerEpoch>>,
 }
 
@@ -166,7 +166,7 @@ impl Voter {
             if sender.committed {
                 let leader = node_id(sender.leader_id.node_id);
                 // `silence` is how long the leader must go unheard before an election. It is zero
-                // once the leader has released its role.
+                // after a release, in which the leader gives up its role and ends its lease early.
                 let silence =
                     if self.is_released() { Duration::ZERO } else { self.timing().lease() };
                 self.network.contacts.note_followed_leader(leader, silence);
@@ -174,8 +174,8 @@ impl Voter {
         }
     }
 
-    /// Records that a node's connections closed. If it is the leader, an election waits only for
-    /// its lease.
+    /// Records that a node's connections closed. If it is the leader, this member stands for
+    /// election soon after the lease ends, without the usual election timeout on top.
     pub(crate) fn suspect(&self, node: NodeId) {
         if node_id(self.log().vote().leader_id.node_id) == node {
             self.leader_contact().disconnected = true;
@@ -198,7 +198,7 @@ impl Voter {
     }
 
     /// Whether this member has heard from a leader within the lease, or is itself a leader that
-    /// still works with its quorum.
+    /// still works with its quorum. A leader that has released (given up) its role does not count.
     pub(super) fn knows_working_leader(&self) -> bool {
         let lease = self.timing().lease();
         if self.is_released() {
@@ -323,11 +323,13 @@ impl Voter {
         )
     }
 
-    /// Rejects a snapshot of another history. The entries that would contradict this member's are
-    /// purged, so [`Self::check_history`] cannot tell.
+    /// Rejects a snapshot of another history. The leader has purged the entries that would
+    /// contradict this member's, so [`Self::check_history`] cannot tell.
     pub(super) fn check_snapshot(&self, last: Option<LogId>, state: &State) -> Result<(), String> {
         let node = node_id(self.id);
-        // The view is read first, so that the image is not older than its applied entry.
+        // The view is read first, so that the image contains every entry that the view counts as
+        // applied. Otherwise a registration that is applied between the two reads would be missing
+        // from the image, and the leader's snapshot would seem to be of another history.
         let local_view = self.local_view();
         let local = self.log().image().map(|image| RegistrationHistory::of(image.state(), node));
         let local = RegistrationHistory {
@@ -470,7 +472,8 @@ impl Voter {
         }
     }
 
-    /// Keeps the voters in a snapshot too, so that a member without its log knows its peers.
+    /// Takes a snapshot once a change of the voters is applied, so that this member still knows the
+    /// voters if it loses its log.
     async fn snapshot_changed_voters(&self) {
         let membership = self.membership();
         let voters = membership.membership().get_joint_config();

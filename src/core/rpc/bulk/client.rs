@@ -28,8 +28,9 @@ use tokio::time::{Instant, timeout_at};
 
 type Wire<Req, Resp> = Transport<Socket, Response<Resp>, ClientMessage<Req>>;
 
-/// A response that takes at least this long to arrive extends the deadlines of the other calls.
-/// Faster ones do not, so that an unanswered call still times out on a busy connection.
+/// If a response takes at least this long from its first byte to its last, that time is added to
+/// the deadlines of the other calls. Faster ones do not, so that an unanswered call still times out
+/// on a busy connection.
 const SLOW_RESPONSE_THRESHOLD: Duration = Duration::from_millis(250);
 
 /// The most by which slow responses extend a call's deadline.
@@ -175,8 +176,9 @@ impl<Req: WireRequest, Resp: WireResponse> State<Req, Resp> {
 
     /// Fails a call as timed out, and tells the server to stop working on it.
     fn cancel(&mut self, request_id: u64) {
-        // The connection is closed if its write queue is full. A cancelled call no longer counts as
-        // in flight while its request stays queued, so the queue could grow without bound.
+        // The connection is closed if its write queue is full. A cancelled call frees its permit,
+        // but its request stays in the queue. If the peer reads nothing, new calls would therefore
+        // grow the queue without bound.
         if self.transport.is_full() {
             self.close_signal.set("the peer reads requests too slowly".to_owned());
         }

@@ -58,7 +58,8 @@ pub(super) struct Plan {
     pub(super) producers: Producers,
     /// The log's leader epochs when the round was planned.
     pub(super) epochs: Epochs,
-    /// The leader epochs, with their start offsets, that batches must have to count as intact.
+    /// The leader epochs with their start offsets. A batch whose epoch disagrees with this list
+    /// counts as corrupt. The list is empty if the partition has no other replicas.
     pub(super) required_epochs: Vec<(LeaderEpoch, Offset)>,
     /// Records before this offset are committed and flushed.
     pub(super) committed_upto: Offset,
@@ -72,8 +73,9 @@ impl Plan {
     /// Makes the round skip at least the first `count` segments. `None` if none remains.
     pub(super) fn skip_first_segments(mut self, count: usize) -> Option<Self> {
         if count > 0 {
-            // The round must not begin inside an aborted transaction. A marker whose records the
-            // round does not see would lose its entry in the transaction index.
+            // The round must not begin inside an aborted transaction. It would see the abort marker
+            // but not the records in the skipped segments, and drop the transaction from the
+            // transaction index although those records remain.
             let first = (count..self.sources.len())
                 .find(|index| !self.aborted.spans(self.sources[*index].files.base))?;
             self.sources.drain(..first);
@@ -185,8 +187,8 @@ impl CompactionPlanner<'_> {
 
     /// How many segments, from the first on, may be compacted.
     fn compactable_count(&self, stable: Offset) -> Result<usize, Error> {
-        // Nothing is compacted while the clock is not trusted. A slow clock would let tombstones
-        // expire early, and a fast one would shorten `min.compaction.lag.ms`.
+        // Nothing is compacted while the clock is not trusted. A slow clock would give tombstones
+        // too early a delete horizon, and a fast one would shorten `min.compaction.lag.ms`.
         let Some(now) = self.dir.clock.expiry_time(self.dir.clock.now()) else { return Ok(0) };
         let limit = stable.min(self.segments.flushed());
         let lag_ms = self.config.compaction_lag_ms_min;

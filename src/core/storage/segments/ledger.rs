@@ -57,13 +57,14 @@ struct Content {
     /// What recovery truncated or found missing at the end.
     missing: Option<CorruptRange>,
     /// The offset below which the leader epochs are proven. Recovery writes guessed epochs to the
-    /// epoch checkpoint too, so only this offset tells them apart.
+    /// epoch checkpoint too, so only this offset tells the guessed epochs from the proven ones
+    /// after a restart.
     epochs_proven_upto: Option<Offset>,
 }
 
 impl CorruptionLedger {
-    /// Reads the file. A malformed one still proves corruption, which is reported at the log's
-    /// start.
+    /// Reads the file. It exists only while the log has corruption, so a malformed file counts as a
+    /// report of corruption at offset 0.
     pub(crate) fn read(
         shared: &SharedResources,
         disk: &dyn Disk,
@@ -212,8 +213,7 @@ impl CorruptionLedger {
         self.current.missing.take().is_some()
     }
 
-    /// Forgets corruption outside `segments`, and a missing tail that is durable again, and then
-    /// writes the file.
+    /// Calls `prune` with the offsets of `segments`, and then writes the file.
     pub(crate) fn prune_and_save(
         &mut self,
         segments: &Segments,
@@ -223,7 +223,8 @@ impl CorruptionLedger {
         self.save(dir)
     }
 
-    /// Forgets corruption outside the log's `offsets`, and a missing tail that is durable again.
+    /// Forgets corruption outside the log's `offsets`, and also the missing tail once the log is
+    /// flushed up to that tail's end again.
     pub(crate) fn prune(&mut self, offsets: Range<Offset>, flushed: Offset) {
         self.current.reported.take_if(|from| !offsets.contains(from));
         self.current.holes.retain(|from, upto| *from < offsets.end && *upto > offsets.start);

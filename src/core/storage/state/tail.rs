@@ -178,8 +178,9 @@ impl TailBudget {
         self.enqueue(QueuedBatch { log: Arc::downgrade(log), last, bytes: cost });
     }
 
-    /// Charges the budget for memory that the latest batches keep allocated beyond their own bytes.
-    /// The charge is queued behind them, so it ends once they are evicted.
+    /// Charges the budget for the rest of a request's buffer, which stays allocated while batches
+    /// that are slices of it are cached. The charge is queued behind those batches, so it is
+    /// evicted after them.
     pub(crate) fn charge(&self, bytes: usize) {
         self.enqueue(QueuedBatch {
             log: Weak::new(),

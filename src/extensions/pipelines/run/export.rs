@@ -5,10 +5,8 @@
 //! first of its records is `commit_interval` old, and when the attempt ends. Between commits, the
 //! sink gets time for *upkeep*, which is its own maintenance.
 //!
-//! An *attempt* lasts until the next outage. A *takeover* is the start of an instance that fences
-//! another writer of the sink. A *fork* is the offset from which a log has other records than
-//! before, as after a mirror's failover. A *dead letter* is a bad record that is sent to a separate
-//! topic instead of the sink. A sink's *bookmark* is its stored position in a partition.
+//! An *attempt* lasts until the next outage. A *dead letter* is a bad record that is sent to a
+//! separate topic instead of the sink. A sink's *bookmark* is its stored position in a partition.
 
 mod keyed;
 
@@ -52,8 +50,9 @@ const IDLE_UPKEEP_MAX: Duration = Duration::from_secs(300);
 /// A sink that has had nothing to commit for so long counts as recovered.
 const RECOVERED_AFTER: Duration = Duration::from_secs(10);
 
-/// The longest `commit_interval` until the first commit after a takeover. Instances that are
-/// restarted whenever they are fenced would otherwise never commit.
+/// The longest `commit_interval` until the first commit after a *takeover*, in which a starting
+/// instance fences another writer of the sink. If two instances are restarted whenever they are
+/// fenced, each would otherwise fence the other before that one commits.
 const TAKEOVER_COMMIT_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 /// How long a starting instance waits after another instance was fenced, so that the instance which
@@ -79,9 +78,9 @@ pub(super) async fn run(
     let context =
         Context { registry: Some(attempt.steps.registry()), ..attempt.runner.context.clone() };
     let report = &*context.report;
-    // A typed sink writes to a table. Opening the table adds a snapshot and fences its current
-    // writer. The reader and the dead-letter topic are tested first, so that an instance that
-    // cannot run does not fence a working one.
+    // A typed sink writes to a table. Opening the table commits a new table snapshot, which fences
+    // its current writer. The reader and the dead-letter topic are tested first, so that an
+    // instance that cannot run does not fence a working one.
     if connector.is_typed() {
         Reader::open(&attempt, source, Mode::Alone).await?;
         Box::pin(DeadLetters::probe(&attempt, sent)).await?;
@@ -156,7 +155,8 @@ struct Claim {
 
 impl Claim {
     /// Whether the position was checked under the current leader epoch. Records of a new leader
-    /// must wait for that, since they may follow a fork.
+    /// must wait for that, since they may follow a *fork*: an offset from which the log has other
+    /// records than before, as after a mirror's failover.
     fn is_checked(&self, cluster: &Cluster) -> bool {
         self.checked_in_epoch.is_some()
             && self.checked_in_epoch == forks::current_epoch(cluster, &self.partition)
@@ -193,7 +193,7 @@ struct Export<'a> {
     /// The topics from whose backups the source topics were restored.
     lineage: Lineage,
     dead_letters: Option<DeadLetters<'a>>,
-    /// Skips change events that a later snapshot of their source table replaces.
+    /// Skips the change events of a PostgreSQL table that a later copy of all its rows replaces.
     superseded: SupersededFilter,
     /// Keeps the records of each key in order. Only a keyed sink has it.
     order: Option<KeyOrder>,
@@ -239,8 +239,9 @@ impl Export<'_> {
             let gathered = self.gather(&mut input, due).await;
             let matches_claims = self.matches_claims(&self.reader.positions(), &input);
             match gathered {
-                // The error is ignored, because the reader was at the group's offset, which may be
-                // out of range. Any other error recurs once the reader is at the sink's offsets.
+                // The error is ignored, because after a rebalance the reader starts at the consumer
+                // group's offset instead of the sink's, and that offset may be out of range. Any
+                // other error recurs once the reader is at the sink's offsets.
                 Err(Error::Fatal(_)) if !matches_claims => {}
                 result => result.map_err(|error| self.outage_if_leader_is_new(error))?,
             }
@@ -264,8 +265,9 @@ impl Export<'_> {
                 }
             }
             result?;
-            // A topic without records is at its end at once, but missed records are detected only
-            // once its partitions are claimed.
+            // With `--exit-at-end`, the reader of an empty topic is at its end at once. The run
+            // still waits for its claims, because only the sink's offsets show whether records were
+            // deleted before the sink got them.
             let has_claimed = !self.claims.is_empty()
                 || (self.reader.epoch().is_some()
                     && opened.elapsed() >= Duration::from_millis(limits::GROUP_SETTLE_MS));
@@ -554,8 +556,9 @@ impl Export<'_> {
                 }
             }
         };
-        // Dead letters are sent only after the write, because the sink may reject more records and
-        // so exceed the limit on consecutive bad records.
+        // Dead letters are sent only after the write, because the sink may reject more records. If
+        // those exceed the limit on consecutive bad records, the pipeline stops instead of sending
+        // them.
         if self.dead_letters.is_some() {
             self.attempt.runner.count_runs(&output);
             let bad: Vec<Record> = output.extract_if(.., |record| record.fault.is_some()).collect();

@@ -48,7 +48,8 @@ pub(crate) struct Member {
     session_id: u64,
     /// Whether the request ends the session.
     pub(crate) is_closing: bool,
-    /// The partitions to fetch, each with whether it is new to the session. Their order rotates.
+    /// The partitions to fetch, each with whether it is new to the session. Each fetch rotates the
+    /// list by one, so that the same partition is not always served first.
     pub(crate) partitions: Vec<(PartitionId, bool)>,
 }
 

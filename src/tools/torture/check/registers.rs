@@ -14,8 +14,9 @@ use crate::history::{Action, Key, Kind, LogOffset, Op, Process};
 use purlin_base::ordered::SortDyn as _;
 use std::collections::BTreeMap;
 
-/// The number of a partition's leader epochs whose highest watermarks are tracked separately. Older
-/// ones are merged.
+/// The number of a partition's leader epochs whose highest watermarks are tracked separately. The
+/// watermark of an older epoch is merged into the oldest epoch that is kept, which takes the higher
+/// of the two.
 const EPOCHS_KEPT: usize = 8;
 
 /// The most values of a register that a finding names.
@@ -57,7 +58,9 @@ struct PrecedenceGraph {
     /// For each value, the history entries that show it: its write, and its first and last read.
     evidence: Vec<Vec<u64>>,
     graph: Graph,
-    /// The graph node of the moment at which the latest operation ended.
+    /// The graph node of the moment at which the latest operation ended. An edge leads from it to
+    /// the value of each operation that begins later, unless that is a read from a broker that may
+    /// lag.
     now: usize,
     /// For each broker, the moment at which the latest read from it ended.
     last_read_moment_by_broker: BTreeMap<i32, usize>,
