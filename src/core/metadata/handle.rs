@@ -92,8 +92,8 @@ pub struct Status {
     pub term: u64,
     /// The nodes that vote.
     pub voters: Vec<NodeId>,
-    /// Whether a joint consensus is in progress. It also needs a majority of the old voters, which
-    /// may be a single node.
+    /// Whether a joint consensus is in progress. A commit then needs a majority of both the new and
+    /// the old voters, so it may depend on a single node if that was the only old voter.
     pub is_changing_voters: bool,
     /// The nodes that replicate without voting.
     pub learners: Vec<NodeId>,
@@ -156,8 +156,9 @@ impl Handle {
         self.0.channel.commit(ControlCall::Propose(command), within).await
     }
 
-    /// As [`Self::propose`], for validated configs of groups and client metrics. A repeated call
-    /// conflicts with its first attempt, so retries are safe.
+    /// As [`Self::propose`], for validated configs of groups and client metrics. Each update is a
+    /// compare-and-set of a resource's configs. A retry is safe, because it is refused as a
+    /// conflict if the first attempt has changed them.
     pub async fn set_named_configs(
         &self,
         updates: Vec<super::state::configs::named::NamedUpdate>,
@@ -242,7 +243,8 @@ impl Handle {
         }
     }
 
-    /// Takes the value of `purlin.metadata.cold.start.quorum`, before the node serves its peers.
+    /// Passes the value of `purlin.metadata.cold.start.quorum` to this node's voter. It must be
+    /// called before the node serves its peers.
     pub fn configure_cold_start(&self, setting: &str) {
         self.0.voter.configure_cold_start(setting);
     }
@@ -314,8 +316,9 @@ impl Handle {
             ControlResponse::Heartbeat(response) => {
                 let fenced =
                     !matches!(response, BrokerHeartbeatResponse::Known { fenced: false, .. });
-                // A controller that resumes after a pause may have been replaced and fenced. It
-                // must not renew its own session without a quorum.
+                // This node has answered its own heartbeat as the controller. If its process was
+                // paused, a new controller may have fenced it meanwhile. It therefore renews its
+                // own session only once a quorum confirms that it still leads.
                 if !fenced && is_local_call {
                     proposer.confirm_leadership(Duration::ZERO, within).await?;
                 }

@@ -1,11 +1,12 @@
 //! Copies one partition of the source cluster into the chunk files of a backup, from where an
 //! earlier run stopped.
 //!
-//! Compaction may run meanwhile, and leaves gaps in the fetched offsets. A missing record may have
-//! been replaced by one beyond the copy's end, and the backup would have neither. The copy
-//! therefore reads on to a newer high watermark. A gap may also hide the tombstone or transaction
-//! marker of a saved record. Unless that can be excluded, the copy starts over. The compaction
-//! horizon is the offset below which the source may have removed tombstones and markers.
+//! Compaction may run meanwhile, and leaves gaps in the fetched offsets. A record may be missing
+//! because a newer one with the same key lies beyond the offset at which the copy was to end, and
+//! the backup would have neither. The copy therefore reads on to a newer high watermark. A gap may
+//! also hide the tombstone or transaction marker of a saved record. Unless that can be excluded,
+//! the copy starts over. The compaction horizon is the offset below which the source may have
+//! removed tombstones and markers.
 
 use super::chunk::ChunkWriter;
 use super::format::{Partition, Topic};
@@ -24,7 +25,8 @@ use purlin_records::copying::select;
 const CATCH_UP_ROUNDS_MAX: u32 = 20;
 /// The most attempts to copy a partition whose tombstones or markers expire during the copy.
 const COPY_ATTEMPTS_MAX: u32 = 5;
-/// Bytes that a partition may read ahead of the rate limit to outrun compaction.
+/// The most bytes that the copy of a partition may fetch without waiting for the rate limit, in
+/// order to read records before compaction removes them. It waits for those bytes at its end.
 const READ_AHEAD_BYTES: usize = 64 * 1024 * 1024;
 
 /// What a run added for one partition.

@@ -77,8 +77,8 @@ pub struct HandoverState {
     /// Whether the node is stopping. It then acknowledges only committed writes, even in a leader
     /// epoch that it gains meanwhile.
     is_stopping: bool,
-    /// Whether most replicas have shut down in a planned way. They may elect one of themselves when
-    /// they return.
+    /// Whether most replicas have shut down in a planned way. One of them may be elected when they
+    /// return, and it would lack the records that this leader has taken alone since.
     is_in_minority: bool,
 }
 
@@ -221,7 +221,8 @@ impl HandoverState {
             self.handed_over_upto = lacking.iter().map(|(_, count)| end.plus(-count)).max();
             // The eligible leader replicas (the ELR) may be waited for too, because one may lead
             // next. If their shutdowns left this leader in the minority, they may still be copying
-            // its last records, and a clean shutdown will prove that they kept them.
+            // its last records. That is worth the wait, because a replica that then stops cleanly
+            // is known to have kept what it copied.
             let may_still_copy =
                 self.is_in_minority && !Mutant::LastRecordsNotCollected.is_active();
             let must_rejoin = lacking.is_empty() && !self.is_in_minority;
@@ -234,7 +235,9 @@ impl HandoverState {
             let lacks =
                 |node| missing_offset_count(state, leader, node, end).max(i64::from(must_rejoin));
             lacking.extend(eligible.map(|(node, _)| (node, lacks(node))));
-            // The previous leader may have acknowledged records that are still not committed.
+            // The records from before this leader's epoch are promised too, because the previous
+            // leader may have acknowledged them to `acks=1` producers, and they may still be
+            // uncommitted.
             self.promised = self.promised.max(Some((leader.epoch, leader.epoch_start)));
             lacking
         });

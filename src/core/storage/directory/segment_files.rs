@@ -1,7 +1,8 @@
 //! The files of one segment, opened on use. Shared between the log and the reads under way.
 //!
-//! The scrub is the node's background search for corruption. The gap index protects the base
-//! offsets of batches next to offsets that compaction removed. A streamed response is a fetch
+//! The scrub is the node's background search for corruption. The gap index repeats the base offsets
+//! of the batches on either side of offsets that compaction removed. A batch's checksum omits its
+//! base offset, so a flipped bit there would otherwise go unnoticed. A streamed response is a fetch
 //! response that reads its batches from the page cache while it is being sent.
 
 use super::gap_index::{self, GapIndex};
@@ -205,8 +206,9 @@ impl SegmentFiles {
         }
     }
 
-    /// Deducts `bytes` for an optional write from what may be written before the next check of the
-    /// free disk space. Returns whether that amount covered them.
+    /// Deducts `bytes` from the budget that may be written before the free disk space is checked
+    /// again. Returns false if the budget was too small. The caller then skips an optional write,
+    /// such as that of zeros ahead of the appends.
     pub(crate) fn try_deduct_space(&self, bytes: u64) -> bool {
         self.shared.space.try_deduct_space(bytes)
     }

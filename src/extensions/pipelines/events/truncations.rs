@@ -3,13 +3,14 @@
 //! which are named pairs of numbers that it stores with the table.
 //!
 //! Purlin's PostgreSQL source writes a copy of a truncation to every partition. The sink applies
-//! the first copy that it reads. No later event can have been applied by then. The other copies and
-//! all earlier events are dropped. Within a *generation*, which lasts until the source starts anew,
-//! the events' sequence numbers tell which are earlier. Otherwise an event is earlier if it
-//! precedes the copy in its partition, and its timestamp is not later than the truncation's. The
-//! timestamp is needed because a partition that was added later never gets a copy. Tombstones are
-//! dropped in the same way: after a change of the key's type, an old tombstone could delete a new
-//! row that came through another partition.
+//! the first copy that it reads. No later event can have been applied by then, because each one
+//! follows the copy in its own partition. The other copies and all earlier events are dropped.
+//! Within a *generation*, which lasts until the source starts anew, the events' sequence numbers
+//! tell which are earlier. Otherwise an event is earlier if it precedes the copy in its partition,
+//! and its timestamp is not later than the truncation's. The timestamp is needed because a
+//! partition that was added later never gets a copy. Tombstones are dropped in the same way: after
+//! a change of the key's type, the same row can belong to another partition, and an old tombstone
+//! that is read late could delete the new row.
 //!
 //! Debezium writes a truncation to one partition. Earlier events are dropped by their LSN and time,
 //! or by the connector's clock if they have no LSN. If a later one has been applied already, the
@@ -104,8 +105,9 @@ fn clock(event: &Event<'_>) -> Option<Mark> {
 pub struct SequencedRecord<'a> {
     record: &'a Record,
     order: Option<Order<'a>>,
-    /// The connector's time and `source.ts_ms`. A truncation with an LSN has them too, since the
-    /// rows of an incremental snapshot have no LSN.
+    /// The connector's time and `source.ts_ms`. A truncation that has an LSN keeps them too, so
+    /// that it can be ordered against the rows of Debezium's incremental snapshots, which have no
+    /// LSN.
     clock: Option<Mark>,
     /// The position in the database's log. Only an event that is ordered by the clock has one.
     position: Option<LogPosition>,
@@ -243,7 +245,8 @@ pub(super) fn unframed(value: &[u8]) -> &[u8] {
     if let [0, _, _, _, _, json @ ..] = value { json } else { value }
 }
 
-/// Copies the position of an event to a header, before a transform replaces the value.
+/// Saves an event's `Order`, and its log position if it is ordered by the clock, in headers, before
+/// a transform replaces the value.
 pub(crate) fn keep_source_position(record: &mut Record) {
     let headers = |value: &[u8]| {
         memchr::memmem::find(value, br#""source""#)?;
@@ -435,8 +438,8 @@ impl Truncations {
     }
 
     /// Returns false for an event whose log position is before the last truncation's. It also
-    /// returns false for a repeat of that truncation, unless a row that may precede it was applied
-    /// since.
+    /// returns false if Debezium has sent that truncation again, unless the sink has since applied
+    /// a row that may precede it, which the repeated truncation may have to delete.
     fn admit_by_position(
         &mut self,
         topic: &str,

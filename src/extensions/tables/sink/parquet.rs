@@ -69,7 +69,8 @@ impl Connector {
         OutputFolder { url: self.url.clone(), staging, store: self.store.clone(), journal }
     }
 
-    /// Fails if a run would find the folder and its offsets from different times. Changes nothing.
+    /// Fails if the stamp shows that the folder is older or newer than the journal, as after a
+    /// restore of only one of them. Changes nothing.
     async fn check_journal_matches_folder(&self, context: &Context) -> Result<(), Error> {
         let find_mismatch = async || {
             let instance = WriterInstance::default();
@@ -93,7 +94,8 @@ impl Connector {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ClaimPurpose {
     Write,
-    /// The offsets are about to be dropped, so they need not be from the same time as the folder.
+    /// The journal's offsets are about to be dropped, so a stamp that does not match them is no
+    /// error.
     Delete,
 }
 
@@ -324,7 +326,8 @@ impl OutputFolder {
         unpublished.retain(|(url, _)| staged.contains(url));
         self.publish(&unpublished).await?;
         self.store.remove(&staged).await?;
-        // Only an interrupted copy leaves anything among the published files.
+        // Unfinished files are sought in the whole folder only if the last commit had files left to
+        // publish, because only an interrupted `publish` leaves any outside the staging directory.
         let directory = if unpublished.is_empty() { &self.staging } else { &self.url };
         self.store.remove_unfinished(directory, &is_old).await
     }

@@ -127,8 +127,9 @@ impl Bulk {
     }
 
     /// Whether ACLs may hide some topics or transactional ids from the principal. The test is to
-    /// describe a random name. Listings silently omit what is hidden, so a backup cannot be sure
-    /// that it has each transaction in full.
+    /// describe a random name. Brokers silently omit what is hidden from their listings. A backup
+    /// could then miss a transaction that commits while it reads the end offsets, and save that
+    /// commit in only some partitions.
     pub async fn is_restricted(&self) -> bool {
         let name = format!("purlin-backup-{}", TopicId(rng::id_bytes()));
         let transactional_ids = vec![name.as_str().into()];
@@ -225,7 +226,8 @@ impl Bulk {
         let mut offsets = OffsetRows::new();
         for rows in rows.chunks(PARTITIONS_PER_REQUEST) {
             let mut request = requests::list_offsets(rows, bound as i64, BROKER_TIMEOUT_MS);
-            // The tag also asks for the offset below which compaction may have removed tombstones.
+            // `HORIZON_TAG` asks the leader to add each partition's compaction horizon to the
+            // response. That is the offset below which compaction may have removed tombstones.
             request.unknown_tagged_fields.push(HORIZON_TAG, bytes::Bytes::new());
             for topic in self.call(node, &request).await?.topics {
                 for row in topic.partitions {

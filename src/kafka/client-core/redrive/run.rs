@@ -100,8 +100,9 @@ pub(super) async fn run(
         partition: 0,
         done,
     };
-    // The intents of an interrupted run are completed first. A new batch has a higher producer
-    // epoch, after which the target could no longer deduplicate the earlier batches.
+    // The intents of an interrupted run are completed first. This run's own batches have a higher
+    // producer epoch. Once a target has seen that epoch, it can no longer recognise an interrupted
+    // batch that is sent again as a duplicate.
     for (partition, log) in &logs {
         if let Some(PartitionProgress { done, intent: Some(intent) }) = entries.get_mut(partition)
             && let Some(attempt) = Attempt::resume(intent.clone(), done, state.ledger.producer())
@@ -163,8 +164,9 @@ impl Run<'_> {
         is_late
     }
 
-    /// Finds the last batch of an interrupted run, or sends it again under the same producer epoch,
-    /// because the original may still be on its way.
+    /// Searches the target for the last batch of an interrupted run, and sends it again if it is
+    /// not there. The original request may still be on its way, so the same producer epoch is used,
+    /// which lets the target drop the duplicate.
     async fn complete_interrupted_batch(
         &mut self,
         log: &Log,

@@ -76,9 +76,9 @@ impl Markers {
             let image = self.groups.local.metadata.image();
             let mut by_leader: BTreeMap<NodeId, Vec<TopicPartition>> = BTreeMap::new();
             for name in std::mem::take(&mut partitions) {
-                // A partition that the metadata lacks needs no marker. This metadata is newer than
-                // the coordinator's election, so it cannot have missed the topic's creation. The
-                // topic must therefore have been deleted.
+                // A partition that the metadata lacks needs no marker. The topic existed when this
+                // coordinator or an earlier one added it to the transaction, and this image is at
+                // least as new as theirs was. The topic must therefore have been deleted.
                 match image.partition(&name).map(|state| state.leader) {
                     Some(Some(leader)) => by_leader.entry(leader).or_default().push(name),
                     Some(None) => partitions.push(name),

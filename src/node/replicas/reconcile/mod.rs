@@ -10,8 +10,9 @@
 //!   the text checkpoint files identify topics only by name.
 //! - Nothing is deleted but what the metadata says was deleted: a directory that the metadata
 //!   does not know is renamed aside and reported.
-//! - Metadata from before this process registered changes nothing, because it may be rolled back.
-//!   It only selects the directories that are opened for reading.
+//! - An image that lacks this process's registration changes nothing, because it may be older than
+//!   the metadata that an earlier process acted on. Such an image only selects the directories that
+//!   are opened for reading.
 
 mod assign;
 mod checkpoints;
@@ -139,8 +140,9 @@ impl<F: Fetchers> Reconciler<F> {
     /// Until current metadata has opened all logs, the stop is clean only if the previous run's
     /// was.
     pub(crate) fn can_stop_cleanly(&self, was_opening: bool) -> Option<bool> {
-        // After a call that found logs being opened, the lock is still needed, because the thread
-        // that opened them goes on to write their checkpoints.
+        // Checkpoints are suspended until current metadata has opened the logs, so this shortcut
+        // needs no lock. It is not taken if an earlier call found logs being opened, because the
+        // thread that opened them may still hold the lock and be writing their checkpoints.
         if !self.checkpoints.is_suspended() && !was_opening {
             return Some(true);
         }
@@ -240,7 +242,8 @@ impl<F: Fetchers> Reconciler<F> {
         for broker in delta.brokers.iter().filter_map(|id| image.broker(*id)) {
             self.fetchers.set_address(broker.id, &broker.rpc);
             if broker.id == self.node {
-                // A leader does not count a follower's progress under an older broker epoch.
+                // The fetchers need this node's new broker epoch, because a leader does not count
+                // the progress in fetches that carry an older one.
                 self.fetchers.set_broker_epoch(broker.epoch);
             }
         }

@@ -85,7 +85,8 @@ fn check_owners(ops: &[Op], results: &mut CheckResults) {
 struct Commits {
     /// The highest offsets that were acknowledged or fetched.
     known: KnownCommits,
-    /// The offsets that members tried to commit, whatever the outcome, as an increasing sequence.
+    /// The offsets that members tried to commit, whatever the outcome. Only an attempt that
+    /// exceeded all earlier ones is kept.
     attempted: BTreeMap<GroupPartition, IncreasingAttempts<LogOffset>>,
     /// The commits whose outcome is unknown.
     unknown: BTreeSet<(GroupPartition, LogOffset)>,

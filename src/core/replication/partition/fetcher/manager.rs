@@ -151,8 +151,8 @@ impl Manager {
                 address.clone_into(&mut state.address);
             }
             if state.core.is_empty() {
-                // A fetcher without partitions has sent no requests, so the leader's silence so far
-                // means nothing.
+                // A fetcher without partitions sends no requests, so its last response may be old.
+                // The time is reset, or the new partition would count its leader as silent.
                 worker.last_response.renew(self.clock.monotonic_ms());
             }
             partition.leader_contact.set(&worker.last_response);
@@ -194,8 +194,8 @@ impl Manager {
         lock(&self.throttle).set_rate(bytes_per_second, self.clock.monotonic_ms());
     }
 
-    /// Gives the replicas in `listed` a catch-up rate of their own. The node's general rate then
-    /// does not apply to them.
+    /// Limits the catch-up of the replicas in `listed` to the rate that `listed` gives. The node's
+    /// general rate then does not apply to them.
     pub fn set_listed_replicas(&self, listed: Option<ListedReplicas>) {
         lock(&self.throttle).set_listed(listed, self.clock.monotonic_ms());
     }

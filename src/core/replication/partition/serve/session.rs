@@ -328,8 +328,9 @@ impl Session {
         let mut postponed = Vec::new();
         due.retain(|(index, _)| {
             let Some(entry) = self.partitions.get(*index) else { return false };
-            // A partition with a cursor is taken to be in sync, because a follower that is behind
-            // stops acknowledging, which leaves the partition without one.
+            // The follower is taken to be in sync in a partition that has a cursor. A partition
+            // gets one only when the follower acknowledges records, and a follower that lags in it
+            // stops acknowledging.
             let is_in_sync = entry.cursor.is_some()
                 || entry.partition.followers().high_watermark_waits_for(self.replica);
             if !is_in_sync {

@@ -175,7 +175,8 @@ impl Wal {
     }
 
     /// Releases the oldest sealed file, durably. Files must go in order, because a later file may
-    /// hold the entry that cancels those of an earlier one.
+    /// hold the entry with which a truncated log cancelled its entries in an earlier file. If only
+    /// the earlier file survived a crash, replay could bring back the truncated records.
     fn release_oldest(&self, history: &mut ReclaimHistory, keeps_spares: bool) -> io::Result<()> {
         let (old, id) = {
             let mut writer = self.writer.lock();

@@ -62,8 +62,9 @@ struct RunningTransactions {
 }
 
 impl RunningTransactions {
-    /// Returns a SQL condition for the rows of transactions that had ended. It also matches rows
-    /// that the running transactions wrote in savepoints, which have ids of their own.
+    /// Returns a SQL condition for the rows of transactions that had ended. It can also match a row
+    /// that a running transaction wrote in a savepoint, because a savepoint has its own transaction
+    /// id, which `running` does not list.
     fn ended_rows_sql(&self) -> String {
         format!("{} AND NOT {}", older_than(self.next), written_by(&self.running))
     }
@@ -243,8 +244,9 @@ impl TableCheck<'_> {
         let SourceContext { keeps_detached_rows, on_alter, .. } = self.source_context;
         let is_kept = keeps_detached_rows.unwrap_or(*on_alter == OnAlter::Ignore);
         let has_detachment = self.has_detachment(changes).await?;
-        // A detachment is reported before any other discrepancy. Another discrepancy would cause a
-        // new copy, which would delete the detached rows without the user's consent.
+        // A detachment is reported before any other discrepancy. Another discrepancy would make the
+        // source copy the table again, and sinks would then lose the detached partition's rows
+        // without the user's consent.
         if has_detachment && !is_kept {
             return Ok(Some(Discrepancy::Detachment));
         }
@@ -305,9 +307,9 @@ impl TableCheck<'_> {
         self.find_lost_rows(changes).await
     }
 
-    /// Finds a partition that has lost rows because its file was replaced or truncated. The rows at
-    /// the start of its file usually show that it has not, and only otherwise is the whole
-    /// partition searched.
+    /// Finds a partition that has lost rows because its file was replaced or truncated. An old row
+    /// at the start of the file usually proves that the rows were kept. The whole partition is
+    /// searched only if the first rows prove nothing.
     async fn find_lost_rows(
         &self,
         changes: &PartitionChanges,
@@ -327,8 +329,8 @@ impl TableCheck<'_> {
         // `is_published` means that the same transaction truncated the whole table, and `is_plain`
         // that no `ALTER TABLE` wrote the rows anew.
         for &Rewrite { oid, horizon, is_published, is_plain, .. } in &changes.rewritten {
-            // The truncation of an ordinary table is published, so only `ALTER TABLE` can hide
-            // changes.
+            // The stream delivers every `TRUNCATE` of a table without partitions. A new file of
+            // such a table therefore needs a check only if `ALTER TABLE` may have written it.
             if is_plain && !self.table.is_partitioned {
                 continue;
             }
