@@ -3,8 +3,7 @@
 //!
 //! A `Task` is the context for work on one mirror. A `Link` is the stored state of one mirrored
 //! topic, and a partition's *fork* is the offset at which its copying ended. The *director* runs a
-//! mirror's cluster-wide jobs, on the controller. *Readiness* lists what a failover would lack, and
-//! a *waiver* is such a gap that the operator accepts.
+//! mirror's cluster-wide jobs, on the controller.
 
 use super::api::{Description, Lag, PartitionRow, Scope, State, TopicRow};
 use super::error::Result;
@@ -34,7 +33,7 @@ pub(super) fn label(image: &Image, id: PartitionId) -> String {
     format!("{}-{index}", image.topic_by_id(id.topic_id).map_or("?", |topic| topic.name.as_str()))
 }
 
-/// Why the partition's copy is stopped, if it is.
+/// Why the copying of the partition is stopped, if it is.
 pub(super) fn stop_cause(task: &Task, id: PartitionId) -> Option<String> {
     task.node
         .image()
@@ -48,7 +47,8 @@ pub(super) fn stop_cause(task: &Task, id: PartitionId) -> Option<String> {
 }
 
 /// This node's progress on the mirror. It leaves out partitions whose leader epoch has changed
-/// since. It has the director's problems only while this node is the director.
+/// since their progress was recorded. It has the director's problems only while this node is the
+/// director.
 pub(super) fn local(task: &Task) -> MirrorProgress {
     let mut mirror_progress = task.with_progress(|mirror_progress| mirror_progress.clone());
     let image = task.node.image();
@@ -199,8 +199,9 @@ pub(super) async fn describe(task: &Task) -> Result<Description> {
     Ok(description)
 }
 
-/// Describes the mirror. `scope` selects the topics and waivers for the description's `readiness`,
-/// while the topic rows always cover all topics.
+/// Describes the mirror. The description's `readiness` lists what a failover would lack. `scope`
+/// selects the topics for that list, and the waivers, which are the gaps that the operator accepts.
+/// The topic rows always cover all topics.
 pub(super) async fn describe_within(task: &Task, scope: &Scope) -> Result<Description> {
     task.mirror(&task.node.image())?;
     let mirror_progress = gather(task).await;

@@ -157,9 +157,10 @@ impl Captures {
         let Some(noted_id) = note.topic_id.as_ref().filter(|id| **id != info.id.to_string()) else {
             return Ok(false);
         };
-        // The topic's ancestors, which are the topics that it was restored from, decide first.
-        // Having records does not prove a restore, because a running source also writes to a
-        // recreated topic.
+        // The id has changed, so the topic was either restored or recreated. It was recreated if
+        // its ancestors, the topics that it was restored from, are known and lack the noted id.
+        // This is tested before the topic's emptiness, because a running source also writes records
+        // to a recreated topic.
         if let Some(ancestors) = topics::ancestors(&self.cluster, topic).await?
             && !ancestors.iter().any(|ancestor| ancestor.id.to_string() == *noted_id)
         {
@@ -215,7 +216,8 @@ impl Captures {
         let names: Vec<&str> = topic_ids.keys().map(String::as_str).collect();
         loop {
             tokio::time::sleep(TOPIC_CHECK_INTERVAL).await;
-            // The error is ignored, because the writer reports an outage.
+            // The error is ignored, because the pipeline notices an outage of the cluster when it
+            // produces its records.
             let _ = self.cluster.refresh(Some(names.as_slice())).await;
             for (topic, id) in &topic_ids {
                 if self.cluster.topic(topic).is_some_and(|info| info.id != *id) {

@@ -206,8 +206,9 @@ pub trait SinkConnector: Send + Sync {
         false
     }
 
-    /// Whether tombstones and truncate events remove its rows. It must then miss no tombstone, and
-    /// the events before a truncation may be skipped.
+    /// Whether tombstones and truncate events remove its rows. The runner then checks that
+    /// compaction has removed no tombstone before the sink read it. It may also skip a record that
+    /// the sink refuses, if a truncation follows in the same partition.
     fn applies_deletions(&self) -> bool {
         self.is_keyed()
     }
@@ -352,7 +353,9 @@ pub struct Bookmark {
 /// replace or remove the two together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Basis {
-    /// When this leader epoch ended, the log had all the records that the sink has read.
+    /// Every record that the sink has read was written in this leader epoch or an earlier one. If
+    /// the leader later says that the epoch ended below the sink's offset, the log no longer has
+    /// all those records.
     pub leader_epoch: i32,
     /// The topic's partition count when the sink first stored a basis. The sink must read
     /// partitions that were added later from offset 0.

@@ -123,13 +123,14 @@ pub(crate) async fn request_admission(
         let mut other_cluster_error = None;
         let mut has_own_seed = false;
         for seed in &joining.seeds {
-            // The seed is asked who it is. This call waits for a connection as long as the
-            // admission request would, so a seed that starts meanwhile is checked too.
+            // This call asks the seed for its cluster id. It waits for a connection as long as the
+            // admission request would, so that a seed that is just starting cannot miss the checks
+            // below and still admit this node.
             let identified = purlin_rpc::identify(&seed.to_string(), joiner.trust).await;
             // The seed's cluster is checked for a pending metadata migration before it admits this
-            // node. For a directory that was admitted before, that check comes after the admission
-            // instead, where the error has the right advice. With TLS, a seed of an older release
-            // may look unreachable, so it is checked all the same.
+            // node. A directory that was admitted before is checked only after the admission, by
+            // `migration::check_admission`. With TLS, a seed of an older release may look
+            // unreachable, so it is checked all the same.
             let is_down = matches!(identified, Err(purlin_rpc::Error::Unreachable { .. }))
                 && joiner.trust.is_none();
             if own_identity.is_none() && !is_down {
@@ -155,7 +156,8 @@ pub(crate) async fn request_admission(
             }
             match send_request(seed, joiner, &admission).await {
                 JoinAttempt::Admitted(admitted) => {
-                    // An interrupted join belongs to one cluster, and this seed to another.
+                    // One cluster admitted this directory in an earlier, interrupted join, and this
+                    // seed belongs to another cluster.
                     if own_identity
                         .as_ref()
                         .is_some_and(|own_identity| own_identity.cluster_id != admitted.cluster_id)

@@ -63,9 +63,9 @@ impl ControllerClient {
                 | ControlCall::MoveVote { .. }
                 | ControlCall::MoveController { .. }
         );
-        // This call comes from a node whose metadata log has diverged from the cluster's. It asks
-        // the other nodes in turn, because the controller that it knows comes from the diverged
-        // log, and may be the node itself.
+        // A `Diverged` call comes from a node whose metadata log has diverged from the cluster's.
+        // That node asks the others in turn, because the controller that it knows comes from the
+        // diverged log, and may be the node itself.
         let is_diverged = matches!(call, ControlCall::Diverged(_));
         let mut redirect: Option<Target> = None;
         let mut last_error = None;

@@ -103,8 +103,8 @@ impl Service {
         voter.note_leader_contact(sender);
         self.require_working_disk()?;
         let voters = voter.voters();
-        // A member that may have lost entries or a vote does not accept everything. The policy says
-        // how many of this sender's entries it takes.
+        // A member whose disk may have lost entries or a vote, as after a restore, may take only
+        // some of a leader's entries. The policy says how many it takes from this sender.
         let append_policy = voter.trust_status().append_policy(sender, &voters);
         if let AppendPolicy::Deposed(vote) = append_policy {
             return Ok(AppendResponse::HigherVote(vote));
@@ -171,8 +171,9 @@ impl Service {
         if voter.is_faulty() || !voter.trust_status().may_vote_for(request.last_log_id) {
             return Err(declined("this node does not vote until it has caught up"));
         }
-        // A member that is only a learner by its own log may vote for a candidate with a shorter
-        // log. This is called a waiver, and `own_membership` is `Some` if it applies.
+        // A member whose own log says that it is a learner may vote for a candidate with a shorter
+        // log, so that it does not block an election in which the candidate still counts it as a
+        // voter. This is called a waiver, and `own_membership` is `Some` if it applies.
         let own_membership = voter
             .own_membership()
             .await

@@ -3,10 +3,8 @@
 //!
 //! A *copy* is the local topic that mirrors a source topic, and its *link* is its mirroring state.
 //! A *cut-over* ends the copying and opens the copy for writes, by a planned promotion or by a
-//! failover. An `Item` is one line of the mirror's readiness report. A *gap* is an item that this
-//! cluster lacks, which blocks a promotion unless the operator waives it. A source topic is
-//! *retired* if its copy was deleted here after the cut-over. A partition's *fork* is the offset at
-//! which it was cut over.
+//! failover. A *gap* is something that this cluster lacks, which blocks a promotion unless the
+//! operator waives it.
 
 use super::configs::{self, Configs};
 use crate::api::Lineage;
@@ -43,7 +41,7 @@ pub(crate) struct SourceTopics {
     pub(crate) configs: BTreeMap<String, Configs>,
     /// For each topic of the source, the clusters that it was mirrored from earlier.
     pub(crate) lineages: BTreeMap<TopicId, Lineage>,
-    /// The topics and configs that cannot be copied.
+    /// The lines of the mirror's readiness report for topics and configs that cannot be copied.
     pub(crate) items: Vec<Item>,
     /// A selected topic that the source itself mirrors from this cluster.
     pub(crate) cycle: Option<String>,
@@ -155,8 +153,8 @@ impl SourceTopics {
                 .map(|partition| partition.leader_epoch)
                 .fold(LeaderEpoch::ZERO, Ord::max),
             // If the source's configs are unreadable, the copy gets placeholder configs that delete
-            // no records. The placeholders are not listed as copied, because clients could then not
-            // change them.
+            // no records. They are left out of `config_keys`, because the controller refuses a
+            // client's change to any config that is listed there.
             config_keys: self
                 .configs
                 .get(&source_topic.name)
@@ -280,8 +278,8 @@ impl SourceTopics {
                 });
             }
             match self.configs.get(&source_topic.name) {
-                // Earlier releases listed the placeholder configs as copied. Those keys are
-                // dropped.
+                // Earlier releases put the placeholder configs (see `origin`) into the link's
+                // `config_keys`. The list in `origin` is left empty, which removes them.
                 None if link.config_keys.iter().eq(configs::keep_everything().keys()) => {}
                 None => origin.config_keys.clone_from(&link.config_keys),
                 Some(Configs { copied, .. }) => {
@@ -388,8 +386,8 @@ fn name_conflict(image: &Image, topic: &Topic, source: &str) -> Item {
     }
 }
 
-/// Returns a gap for each topic whose source got more records after the cut-over. That happens if a
-/// topic is cut over early, as in a rehearsal.
+/// Returns a gap for each topic whose source has records beyond a partition's fork, the offset at
+/// which it was cut over. That happens if a topic is cut over early, as in a rehearsal.
 async fn gaps_for_writes_after_cutover(
     task: &Task,
     source: &Source,
@@ -441,8 +439,8 @@ fn recreated(task: &Task, image: &Image, listed: &Topics) -> Vec<Item> {
     recreated_topics.map(|(topic, _)| gap(topic.name.as_str(), cause)).collect()
 }
 
-/// The gaps for topics whose copy was deleted here, and which had no id at the source. Such a topic
-/// is remembered only by its name, which a new topic can have too.
+/// The gaps for topics whose copy was deleted here, and which had no id at the source. The mirror
+/// remembers such a *retired* topic only by its name, which a new topic can have too.
 fn gaps_for_retired_names(task: &Task, image: &Image, listed: &Topics) -> Vec<Item> {
     let cause = "its copy was deleted here after the cut-over, and the source may have a new topic of this name; waive it if its records are not needed, or create another mirror for it";
     let Ok(mirror) = task.mirror(image) else { return Vec::new() };

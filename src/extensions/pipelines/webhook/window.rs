@@ -8,9 +8,9 @@
 //! - A record starts only once all earlier ones with its key have finished.
 //! - A record leaves only once it and all earlier ones of its partition have finished. So the
 //!   window's size also bounds what a crash repeats.
-//! - Partitions whose oldest record does not finish do not take the memory of the others. Each can
-//!   have its part of [`RESERVED_BYTES`], so only records that are larger than those parts can fill
-//!   the window.
+//! - A partition whose oldest record does not finish cannot take the memory of the others. Every
+//!   partition may hold `RESERVED_BYTES / partitions`, so only records that are larger than that
+//!   can bring the window to `BYTES_MAX`.
 
 use crate::origin::Origin;
 use crate::record::Record;
@@ -22,7 +22,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 /// While all records together take less memory than this, any partition may add more.
 const UNRESTRICTED_BYTES: usize = 32 * 1024 * 1024;
 
-/// Above `UNRESTRICTED_BYTES`, a partition may hold a quarter of what is left of this budget.
+/// Above `UNRESTRICTED_BYTES`, a partition may add records while it holds less than
+/// `(SHARED_BYTES - bytes) / 4`, where `bytes` is the memory of the whole window.
 const SHARED_BYTES: usize = 2 * UNRESTRICTED_BYTES;
 
 /// Each partition may hold its equal part of this budget, even if `SHARED_BYTES` is used up.
@@ -202,8 +203,9 @@ impl Window {
         for PartitionQueue { queue, .. } in self.partitions.values() {
             let last = queue.iter().rposition(|(number, _)| self.started.contains(number));
             let rest = queue.range(last.map_or(0, |last| last + 1)..).map(|(number, _)| *number);
-            // The further results that a transform made of a started record are not withheld,
-            // because they share its offset.
+            // A transform can turn one input record into several, which share its offset. Once one
+            // of them has started, the rest (`result > 0`) are not withheld, because a commit can
+            // pass that offset only when all have finished.
             self.withheld.extend(rest.skip_while(|number| self.records[number].result > 0));
         }
         self.ready.retain(|number| !self.withheld.contains(number));

@@ -3,9 +3,10 @@
 //! in a batch's header, and lets a cluster recognise the retry of an HTTP write.
 //!
 //! - Empty batches fill every gap, so the log is contiguous from offset 0.
-//! - Producer ids are removed, because the target allocates the same ones again. Transactions need
-//!   theirs, and get ids from a range that no cluster allocates. Idempotency keys are the same in
-//!   every cluster, so they stay if the target supports them, also where their records are gone.
+//! - Producer ids are removed, because the target gives the same ids to its own producers.
+//!   Transactional batches need an id, and get one from a range that no cluster allocates.
+//!   Idempotency keys are the same in every cluster, so they stay if the target supports them, even
+//!   in a batch that has no records left.
 //! - Delete horizons are removed, so readers of the target get the full `delete.retention.ms` to
 //!   see a tombstone. They need it, because an earlier part of an incremental backup may bring back
 //!   the records that the tombstone deletes.
@@ -28,8 +29,9 @@ const EMPTY_BATCH_SPAN_MAX: i32 = i32::MAX;
 pub struct Rewriter {
     /// The log start offset. Batches below it are left out.
     start: Offset,
-    /// The target's log end. Earlier batches are not output, except the last: sending that one
-    /// again lets the broker check the partition.
+    /// The target's log end. Earlier batches are not output, except the last. A resumed restore
+    /// sends that one again, so that even for a complete partition the broker checks that no other
+    /// producer has written to it.
     target_end: Offset,
     /// The offset after the last batch.
     next: Offset,

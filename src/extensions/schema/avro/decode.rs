@@ -168,8 +168,8 @@ impl<'a> Decoder<'a> {
         let position = self.index(branches.len(), "union branch")?;
         let start = self.json.as_ref().map_or(0, |json| json.len());
         self.value(branches[position], depth)?;
-        // A union with many branches counts as several values when it is printed, because printing
-        // inspects the other branches.
+        // Printing a union inspects its other branches, so every `VALUES_PER_BYTE` branches count
+        // as one more value against `values_left`.
         let cost = if self.json.is_some() { branches.len() / VALUES_PER_BYTE } else { 0 };
         self.values_left = self.values_left.saturating_sub(cost);
         let avro = self.avro;
@@ -319,8 +319,9 @@ fn is_ambiguous(avro: &Avro, branches: &[TypeId], position: usize, bare: &str) -
     let kind = |branch: &TypeId| &avro.types[*branch];
     let written_type = kind(&branches[position]);
     if let Some(members) = bare.strip_prefix('{') {
-        // An object is judged by its keys alone, because a trial encoding would take quadratic time
-        // for nested unions.
+        // Other values are encoded again below, to see which branch the encoder picks. An object is
+        // judged by its keys instead, because each enclosing union would encode it once more, which
+        // takes quadratic time.
 
         let other_branches = if matches!(written_type, Type::Fixed { .. }) {
             branches

@@ -4,8 +4,7 @@
 //!
 //! The *folder* is the directory of the sink's Parquet files. The journal is either inside the
 //! folder or beside it (see `JournalLocations`). In the second case, an empty `v1.json` inside the
-//! folder, the *marker*, says so. An *instance* is one process that runs the pipeline. A *probe* is
-//! a test write that shows whether the store accepts conditional writes in a directory.
+//! folder, the *marker*, says so. An *instance* is one process that runs the pipeline.
 
 use super::instance::dropped_error;
 use super::journal_location::JournalLocations;
@@ -126,9 +125,10 @@ impl Journal {
                 return Ok(journal);
             };
             if locations.probe(beside, store, instance).await.is_err() {
-                // The failure may be an outage of the whole store. To rule that out, a probe inside
-                // the folder must succeed. If a second probe beside the folder then fails too, the
-                // journal goes inside.
+                // A probe is a test write. It fails beside the folder if this instance has rights
+                // only inside it, but also during an outage of the whole store. To rule out an
+                // outage, a probe inside the folder must succeed. If a second probe beside the
+                // folder then fails too, the journal goes inside.
                 locations.probe(&locations.inside, store, instance).await?;
                 if let Err(error) = locations.probe(beside, store, instance).await {
                     purlin_base::warn!(
@@ -157,8 +157,9 @@ impl Journal {
         if self.store.exists(&marker).await? {
             return Ok(());
         }
-        // Clean-ups and copies can drop the empty marker. A journal with offsets is therefore not
-        // reset while the folder has files of this pipeline. A reset would write every row again.
+        // A tool that cleans up or copies the folder can drop the marker, because it is an empty
+        // file. A journal with offsets is therefore not reset while the folder has files of this
+        // pipeline. A reset would write every row again.
         let names = FileNames::new(pipeline, &self.id, 0, &self.instance);
         let is_pipeline_file = |file: &str| names.label(file).is_some();
         if !self.position.topics().is_empty()

@@ -53,7 +53,8 @@ pub(crate) fn is_internal(name: &str) -> bool {
 }
 
 /// Whether only its coordinator may create this topic, and nobody may delete it. After a deletion,
-/// schema ids and share groups' tokens would be issued a second time.
+/// the registry would issue the same schema ids again, and the share coordinator the same tokens,
+/// with which it fences the earlier owners of a share-partition.
 pub(crate) fn is_protected(name: &str) -> bool {
     [SHARE_STATE_TOPIC, SCHEMAS_TOPIC].contains(&name)
 }

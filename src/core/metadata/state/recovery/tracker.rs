@@ -69,9 +69,10 @@ impl Recovery {
                 *round = fresh();
             }
             let before = round.reports.insert(node_id, (broker_epoch, log));
-            // A replica's first report restarts the wait for absent replicas, so that a late
-            // arrival does not find it used up. A report from a restarted node does so only once
-            // the wait has expired, so that a crash loop cannot extend it forever.
+            // A replica's first report restarts the wait for absent replicas, so that the others
+            // get the full time even if this replica reports long after the round began. A replica
+            // that reports again after a restart does so only once `WAIT_FOR_SECOND_MS` has passed,
+            // so that a crash loop cannot extend the wait forever.
             let expired = now_ms.saturating_sub(round.since_ms) >= WAIT_FOR_SECOND_MS;
             if before.is_none_or(|(epoch, _)| epoch != broker_epoch && expired) {
                 round.since_ms = now_ms;

@@ -260,7 +260,9 @@ impl Groups {
         if let Some(old) = self.table.offsets.store.get(&key.group, &key.topic, partition)
             && may_be_same_topic(old.topic_id(), topic.id)
         {
-            // This carries on the count of offsets that were deleted before the group read them.
+            // Each committed offset is stored with a count of the offsets that were deleted before
+            // the group read them. The new value inherits the old count, plus any gap between the
+            // old offset and the log start.
             old.unread().accumulate(
                 old.offset,
                 step.topics.log_start(topic.id, partition),

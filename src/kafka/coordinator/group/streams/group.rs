@@ -46,7 +46,8 @@ pub(in crate::group) struct StreamsGroup {
     pub(super) endpoints: Option<(i32, Vec<EndpointPartitions>)>,
 }
 
-/// The sort key of a subtopology id. Ids are numbers, which follow the flow of records.
+/// The sort key of a subtopology id. Kafka Streams numbers its subtopologies in the order in which
+/// records flow through them. Comparing the length first sorts "2" before "10".
 pub(super) fn order(id: &Str) -> (usize, &str) {
     (id.len(), id)
 }
@@ -123,7 +124,7 @@ impl StreamsGroup {
         if is_valid { Ok(()) } else { Err(ErrorCode::StaleMemberEpoch) }
     }
 
-    /// The task that commits this partition.
+    /// The active task that reads this input partition, and so commits its offsets.
     pub(super) fn active_task(
         &self,
         topic: &Topic,
