@@ -3,8 +3,9 @@
 //! A connection's *class* says whether it carries Raft, control or bulk (replication) calls. If a
 //! node cannot be reached directly, other nodes *relay* the connections to it.
 //!
-//! Invariant: the pool has at most one connection of each class to a node, apart from the direct
-//! ones that relaying needs.
+//! Invariant: the pool has at most one connection of each class to a node. It may also have a
+//! control connection that is never relayed (see `Pool::direct`), on which it tests the direct link
+//! or asks that node to relay.
 
 use super::connect::dial::{
     self, LocalIdentity, ProbeResponse, anonymous_hello, detect_kafka_port, dial,
@@ -51,8 +52,9 @@ struct Slots {
 }
 
 impl Pool {
-    /// Limits the memory of new bulk connections. If responses are larger than their share of
-    /// `budget`, a connection holds only one of them at a time.
+    /// Limits the memory of new bulk connections. A response may be larger than the whole
+    /// `RESPONSES` share of `budget`. The connections then wait for each other, so that only one
+    /// such response is in memory at a time.
     pub fn limit_memory(&self, budget: MemoryBudget) {
         // The next such response is read once the previous one is dropped. That happens as soon as
         // its records are appended, because they are too large to be cached.

@@ -2,8 +2,10 @@
 //! commits (decision 082). A cut is the basis of a *restore point*, the state to which a restore
 //! from the bucket returns the cluster.
 //!
-//! Group offsets are read before log end offsets. A group commits an offset after it has written
-//! the output for it, so the end offsets include that output.
+//! Group offsets are read before log end offsets. An application that consumes one topic and
+//! produces to another commits its offset after it has written the output. In this order, the cut
+//! has the output of all input that the cut counts as consumed. In the other order, a restored
+//! application could skip input whose output was not saved.
 
 use super::failure::Failure;
 use super::peers::{Call, Reply, call};

@@ -178,8 +178,8 @@ impl Memory {
 
     /// Reserves memory for the records of a write or a reader, from the pool of responses. If it
     /// has to wait, it asks only for as much as unsent output leaves free, so the lease may be
-    /// smaller than `bytes`. It would otherwise wait for the slowest client, and so would every
-    /// read behind it.
+    /// smaller than `bytes`. A larger request could be granted only once slow clients have received
+    /// their output, and every request behind it in the pool's queue would wait that long too.
     pub(crate) async fn for_records(&self, bytes: usize) -> Result<Lease, Error> {
         if let Some(lease) = self.responses.try_take(bytes) {
             return Ok(lease);
@@ -213,8 +213,9 @@ impl Memory {
         &self.responses
     }
 
-    /// The current size limit for a response that can leave records for the next one. It shrinks as
-    /// unsent output grows.
+    /// The current size limit for a response that can leave records for the next one. It is
+    /// `(pool / 2 - unsent output) / 2`, and at least `OUTPUT_BYTES_MIN`, where `pool` is the size
+    /// of the pool of responses.
     pub(crate) fn output_bytes_max(&self) -> usize {
         let free_bytes = (self.unsent.bytes() / 2).saturating_sub(self.unsent.held());
         (free_bytes / 2).max(OUTPUT_BYTES_MIN)

@@ -153,7 +153,8 @@ impl Coordinators {
         futures::join!(self.groups.run_shards(shutdown), transactions, shares);
     }
 
-    /// As [`Self::run_shards`], compiled in this crate instead of the caller's.
+    /// As [`Self::run_shards`], but boxes the future. Its code is then compiled in this crate,
+    /// whereas an unboxed future is compiled in the crate that spawns it.
     pub fn run_shards_boxed(self: Arc<Self>, shutdown: Shutdown) -> BoxFuture<'static, ()> {
         Box::pin(self.run_shards(shutdown))
     }

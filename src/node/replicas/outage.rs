@@ -31,8 +31,8 @@ const PROBE_INTERVAL_MS: u64 = 500;
 /// The fewest milliseconds between two writes of the high watermarks.
 const WATERMARK_WRITE_INTERVAL_MS_MIN: u64 = 100;
 
-/// The longest pause between two writes of the high watermarks is one second for every this many
-/// partitions, and at least one second.
+/// The longest pause between two writes of the high watermarks is
+/// `partitions / PARTITIONS_PER_SECOND_OF_PAUSE` seconds, and at least one second.
 const PARTITIONS_PER_SECOND_OF_PAUSE: u64 = 10_000;
 
 /// Knows whether this node has a quorum, and which nodes are up while it has none.
@@ -78,8 +78,9 @@ impl QuorumMonitor {
         self.silent_ms.load(Ordering::Relaxed) >= session_ms / 10 * 3
     }
 
-    /// Whether this node has lost its lease because others cannot connect to it. It gets responses,
-    /// but no metadata, so its clients must be sent elsewhere as if it had no quorum.
+    /// Whether this node has lost its lease because others cannot connect to it. Other nodes still
+    /// respond to its calls, but the controller cannot replicate the metadata to it, so its clients
+    /// must be sent elsewhere as if it had no quorum.
     pub(crate) fn is_locked_out(&self) -> bool {
         self.metadata.may_be_fenced() && !self.metadata.links().locked_out.is_empty()
     }
@@ -194,7 +195,7 @@ async fn switch_read_only(quorum: &QuorumMonitor) {
         // A node that never registered does not open for reading, because it holds no partitions.
         let has_served = image.broker(quorum.broker.node_id()).is_some();
         // A node also stays closed if its metadata version needs a migration. Only a quorum can
-        // migrate it, and no client may read it before that.
+        // migrate it, and no client may read the metadata before that.
         let is_current = !image.state().metadata_version().needs_migration();
         let is_due = is_lost && has_served && is_current && !*quorum.accepts_clients.borrow();
         // A node whose metadata has failed stays closed, because it may hold another history than
@@ -226,8 +227,8 @@ async fn release_stalled_requests(quorum: &QuorumMonitor) {
                 });
             };
             spawn::blocking("lease", release).await;
-            // The pause grows with the time that the pass took, which bounds the cost with many
-            // partitions.
+            // The pause is 20 times as long as the pass took, up to a second, so that a node with
+            // many partitions does not spend its time on these passes.
             sleep((began.elapsed() * 20).min(Duration::from_secs(1))).await;
         }
     }

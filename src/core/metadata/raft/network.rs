@@ -1,7 +1,7 @@
 //! The client side of Raft calls between members.
 //!
-//! Calls get their deadlines here, because those that openraft suggests rule out long round trips
-//! and slow syncs.
+//! This module sets each call's deadline itself. The deadlines that openraft suggests are so short
+//! that calls to a distant member, or to one whose disk syncs slowly, would time out.
 //!
 //! openraft assumes that no member loses entries. A member that lacks entries which it once held is
 //! *rolled back*. This module hides such a loss from openraft, and withholds that member's vote.
@@ -44,8 +44,9 @@ const PIECE_ATTEMPTS_MAX: u32 = 5;
 pub(crate) struct Contacts {
     /// When each member last responded to this leader, by the wall clock.
     last_contacts: Mutex<BTreeMap<u64, Contact>>,
-    /// The addresses that members gave in the handshakes of their own connections. A leader needs
-    /// them if its followers have moved, because it cannot commit their new addresses without them.
+    /// The addresses that members gave in the handshakes of their own connections. If followers
+    /// restart at new addresses, Raft's membership still has the old ones. To commit the change,
+    /// the leader must first reach those followers, which it does at these addresses.
     advertised_addresses: Mutex<BTreeMap<u64, AdvertisedAddress>>,
     /// Which network links between nodes are broken, as far as this node knows.
     links: Mutex<Arc<Links>>,
@@ -227,8 +228,8 @@ impl Connection {
 
     /// Returns the vote to show openraft. The call carried the vote `sent`, and the member
     /// responded with `member_vote`. That may be a vote for this node in a term that this node has
-    /// forgotten. It is then replaced by one of the next term, so that openraft does not resume the
-    /// forgotten term.
+    /// forgotten, because this node was rolled back. The vote is then replaced by one of the next
+    /// term, so that openraft does not resume the forgotten term.
     fn sanitized_vote(&self, member_vote: Vote, sent: Vote) -> Vote {
         progress::supersede_forgotten_vote(self.target, member_vote, sent, self.network.log.vote())
     }

@@ -30,8 +30,9 @@ const REJECTED_SHARDS: usize = 16;
 const REROUTING_WINDOW_MS: i64 = 30_000;
 
 /// How often a batch is held back for an earlier one if the log does not know its producer. The
-/// limit is low, because the earlier batch may have expired, and some clients retry only three
-/// times.
+/// limit is low, because the earlier batch may never come: the producer may have sent it so long
+/// ago that the log has forgotten it. Some clients retry only three times, and would then fail the
+/// held batch.
 const UNKNOWN_PRODUCER_HOLDS_MAX: usize = 2;
 
 /// A topic as a request names it. The node may not know it yet.
@@ -89,8 +90,9 @@ struct Gap {
     held: Option<(Sequence, usize)>,
     /// How often the same batch is held back before it is let through.
     holds_max: usize,
-    /// How often any batch was held back since the batch at `first` last arrived. That is limited
-    /// too, because the producer may also drop the first held batch.
+    /// How often any batch was held back since the batch at `first` last arrived. This count has
+    /// its own limit, because the producer may give up on the batch in `held` too. That batch would
+    /// then never reach `holds_max`, and later ones would be held back for ever.
     total_hold_count: usize,
 }
 
@@ -143,8 +145,9 @@ impl RejectedBatches {
         shard.lock()
     }
 
-    /// Whether the batch may be offered to the log. If not, it counts as out of order. If the log
-    /// knows the producer, the batch is always offered and the log checks its sequence, because
+    /// Whether the batch may be offered to the log. If not, the caller refuses it with
+    /// OUT_OF_ORDER_SEQUENCE_NUMBER, which `failed` replaces with the gap's retriable error. If the
+    /// log knows the producer, the batch is always offered and the log checks its sequence, because
     /// another leader may have appended the rejected batch.
     pub fn admits(&self, batch: &ProducerBatch, partition: &Partition) -> bool {
         let inner = partition.lock();

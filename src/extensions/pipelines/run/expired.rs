@@ -50,8 +50,9 @@ impl TruncationScan {
             self.tables.insert(table.to_owned(), BTreeMap::new());
         }
         let copy = copy_of(record);
-        // A truncation that is marked as a repeat is usable only if it names its copy. Otherwise
-        // the copy's rows cannot be identified, and would be treated as repeats.
+        // When the source copies a table again, it marks the events as repeats, which a pipeline
+        // may drop. A new pipeline needs the rows of the copy at which it begins, and recognises
+        // them by the copy's name. So it cannot begin at a marked truncation without that name.
         let is_usable = copy.is_some() || Repetition::of(&record.headers).is_none();
         if let Origin::Topic { partition, offset, .. } = record.origin
             && let Some(truncations) = self.tables.get_mut(table)
@@ -59,8 +60,9 @@ impl TruncationScan {
             && is_raw_truncation_copy(record)
         {
             truncations.insert(partition, (Offset(offset), copy.map(str::to_owned)));
-            // A transform may drop the neighbour's records on purpose. The neighbour is therefore
-            // ignored if the truncation has passed a transform and belongs to a copy of all tables.
+            // If the source copied all tables, it sent the neighbour's records too. If they are
+            // missing behind a transform, the transform may have dropped them on purpose. The
+            // neighbour is then ignored, so that it is not reported as expired.
             let neighbour = Neighbour::of(record)
                 .filter(|neighbour| !(neighbour.all_copied && is_transformed(record)));
             self.neighbours.insert(table.to_owned(), neighbour.map(|neighbour| neighbour.table));
@@ -113,8 +115,9 @@ pub(super) async fn find_reload(
             return refuse_other_connectors_events(pipeline, topic, &batch).map(|()| None);
         }
     }
-    // The topic is empty, and no source here is known to write it. A keyed sink stops anyway,
-    // because the source may run in another cluster, or behind another pipeline.
+    // The topic is empty, and no source here is known to write it. A sink that keeps one row for
+    // each key fails all the same. The deleted records may have been a table's rows, sent by a
+    // source in another cluster or passed on by another pipeline.
     if captures.is_empty() && scan.tables.is_empty() && is_keyed(pipeline) {
         return Err(Error::Fatal(format!(
             "all records of topic {topic} were deleted, so the table would lack their rows; if they \

@@ -114,8 +114,10 @@ impl UncommittedRecords {
         }
     }
 
-    /// Whether to read more, given that `slots` requests may be in flight. A backlog stops reading
-    /// only while no record is failing, because failing records may stay in the window for long.
+    /// Whether to read more, given that `slots` requests may be in flight. Reading normally stops
+    /// once enough records are ready to keep those requests busy (a backlog). While any record is
+    /// failing, it goes on until the window is full, because the failing records may stay for long,
+    /// and other keys must not wait for them.
     fn wants_records(&self, slots: usize) -> bool {
         let is_busy = self.window.has_backlog(slots) && self.schedule.failing().is_empty();
         !is_busy && !self.window.is_full()
@@ -131,8 +133,9 @@ impl UncommittedRecords {
         uncounted: &mut &[Offset],
     ) -> Option<Offset> {
         for record in output {
-            // Only the first result that a transform made of a record can be refused, so that all
-            // its results stay together.
+            // A transform may make several results of one source record. The window is asked only
+            // at the first of them, so that it takes all or none. A refused record is read again,
+            // which would repeat any results that were already taken.
             if record.result == 0 {
                 let offset = offset_of(&record);
                 if !self.window.accepts(topic_partition) {
@@ -258,7 +261,8 @@ impl WebhookSender<'_> {
         let mut rest = None;
         let mut result = Ok(());
         // The loop runs all of the input through the steps, even after the window has refused a
-        // record, because the steps keep state about their input.
+        // record, because the steps remember how many records at the front of the input they have
+        // decoded. If the rest were just dropped, that count would be applied to the next batch.
         while let Some(next) = self.uncommitted.input.front().map(offset_of) {
             match self.attempt.steps.process(&mut self.uncommitted.input).await {
                 Ok(_) if rest.is_some() => {}

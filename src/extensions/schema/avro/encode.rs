@@ -42,7 +42,8 @@ pub(super) struct Encoder<'a> {
     /// The units of work that remain before the value is refused as too costly.
     steps_left: usize,
     depth: usize,
-    /// Counts the fields that the input lacked.
+    /// Counts the fields that the input lacked. `union` uses it to tell a record type that an
+    /// object fits exactly from one that it fits only with defaults or nulls filled in.
     omitted_field_count: usize,
     /// Describes the first value that was encoded but is probably a mistake, such as an implausible
     /// timestamp.
@@ -404,7 +405,9 @@ fn write_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-/// Parses a float or a double. Only a default may lose its value by rounding, as it does in Java.
+/// Parses a float or a double. Input is refused if a whole number would change, or if a number
+/// would be rounded to zero or infinity. A default in a schema is accepted even then, as it is in
+/// Java.
 fn float<F: std::str::FromStr + Into<f64> + std::fmt::Debug + Copy>(
     text: &str,
     notation: Notation,

@@ -43,8 +43,9 @@ fn versions_kept(metadata: &Metadata) -> u64 {
     previous.map_or(VERSIONS_KEPT, |count| u64::from(count.max(1)) + 1)
 }
 
-/// Whether a catalog named the file, as in `00012-UUID.metadata.json`. A temporary file's bare UUID
-/// has its first dash after 8 digits.
+/// Whether a catalog named the file, as in `00012-UUID.metadata.json`. The number must have 5 to 7
+/// digits. With 8, a temporary file named `UUID.metadata.json` could match, because a UUID has 8
+/// characters before its first dash.
 fn is_named_by_catalog(name: &str) -> bool {
     name.split_once('-')
         .is_some_and(|(number, _)| (5..8).contains(&number.len()) && number.parse::<u32>().is_ok())
@@ -124,9 +125,9 @@ impl Catalog for Directory {
         updates: &'a [Update],
     ) -> Reply<'a, CommitOutcome> {
         Box::pin(async {
-            // The probe measures again how far this machine's clock is ahead of the store's. If the
-            // clock has been corrected since, subtracting the old skew would date every snapshot
-            // too early.
+            // If this machine's clock was found to be ahead of the store's, that skew is subtracted
+            // from each snapshot's time. The probe measures it again, because the clock may have
+            // been corrected since, and the old skew would then date every snapshot too early.
             if self.instance.is_clock_ahead() {
                 self.probe().await?;
             }

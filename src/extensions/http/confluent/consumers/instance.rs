@@ -401,7 +401,8 @@ impl Instance {
     }
 
     /// Serves a commit while a poll's response is still undelivered. The positions are moved back
-    /// to `starts`, where that poll began, and forward again after the commit.
+    /// to `starts`, where that poll began, so that a commit of all positions does not cover records
+    /// that the client may never receive. They are moved forward again after the commit.
     pub(super) async fn serve_with_poll_undone(
         &mut self,
         caller: &Caller,

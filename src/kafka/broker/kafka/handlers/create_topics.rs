@@ -24,9 +24,9 @@ use purlin_metadata::state::{
 /// First version that knows `THROTTLING_QUOTA_EXCEEDED`.
 const QUOTA_ERROR_SINCE: i16 = 6;
 
-/// A response lists the configs of a limited number of topics. That number is the size of the
-/// node's memory pool for responses, divided by this constant. One topic's configs take about 8
-/// KiB.
+/// A response lists the configs of at most `pool size / POOL_BYTES_PER_DESCRIBED_TOPIC` topics,
+/// where the pool is the node's memory for responses. One topic's configs take about 8 KiB, so the
+/// configs fill about a quarter of the pool at most.
 const POOL_BYTES_PER_DESCRIBED_TOPIC: usize = 32 * 1024;
 
 /// Handles the request. Every requested topic appears once.

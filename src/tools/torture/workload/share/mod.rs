@@ -105,7 +105,8 @@ impl QueueWorkload {
             jobs.extend(world.tier_configs());
         }
         world.create(&admin, self.name(), PARTITIONS.unsigned_abs(), &jobs).await?;
-        // Both source partitions write to one partition, whose leader is often another node.
+        // The dead-letter topic has one partition. The leaders of both of the queue's partitions
+        // write to it, so they often have to send their dead letters to another node.
         world.create(&admin, self.dead_letter_topic(), 1, &dead).await?;
         let mut configs = vec![
             ("share.auto.offset.reset", "earliest".to_owned()),
@@ -154,8 +155,8 @@ impl QueueWorkload {
         running
     }
 
-    /// Whether jobs may be delayed. The second queue has no delays, to test the path on which the
-    /// broker does not decode batches.
+    /// Whether jobs may be delayed. The second queue has no delays, to test the broker's cheaper
+    /// path, which hands out whole batches instead of tracking each record's delay.
     fn has_delays(&self) -> bool {
         self.queue.number != 1
     }
@@ -224,7 +225,8 @@ impl QueueWorkload {
     /// Identifies a record as a job: its place (queue, partition and offset), its id and its key.
     fn job(&self, record: &ConsumerRecord) -> Job {
         let at = (self.queue.number, record.partition, record.offset.0);
-        // No record has the id 0, so a value that is no number shows as a wrong record.
+        // A value that is no number gets the id 0. No writer uses that id, so the check of the
+        // history reports the record as wrong.
         (at, number(record.value.as_deref()).unwrap_or_default(), number(record.key.as_deref()))
     }
 

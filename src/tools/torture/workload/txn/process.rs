@@ -98,7 +98,8 @@ impl Client {
         let producer = slot.producer(version).await?;
         let mut consumer = Consumer::new(world.cluster("torture-txn").await?, consumer_options());
         for topic in world.topics() {
-            // Only a reader at the end of the log can see an open transaction.
+            // The consumer starts near the end of the log, because open transactions are there. A
+            // consumer that lags could not catch a broker that serves uncommitted records.
             consumer.assign(&topic, &[], StartAt::Tail(50)).await?;
         }
         let assign = Action::Assign(Assign { keys: world.keys(), from_start: false });
@@ -212,8 +213,9 @@ impl Client {
             match step {
                 Step::Send { key, value, offset } => {
                     let record = record(&self.world, *key, *value);
-                    // The send is awaited, so that the next read could see the uncommitted record.
-                    // An error is ignored here, because the commit then fails too.
+                    // The send is awaited, so that the record is in the log before the next read. A
+                    // broker that wrongly serves uncommitted records is then caught. An error is
+                    // ignored here, because the commit then fails too.
                     let stored = self.producer.send(record).await?.wait().await;
                     *offset = stored.ok().map(|stored| stored.offset.0).filter(|at| *at >= 0);
                 }
@@ -226,8 +228,9 @@ impl Client {
                 }
             }
         }
-        // A transaction that will be abandoned does not raise the counter. The slot's next
-        // transaction does not wait for it, so their offset commits could overlap.
+        // A transaction that will be abandoned does not raise the counter. The slot goes on with a
+        // new transactional id while that transaction is still open, so two open transactions would
+        // be writing the same counter.
         if ending != Ending::Abandon && self.rng.chance(50) {
             let (count, offsets) = slot.counter.next(&self.world);
             outcome.count = Some(count);
