@@ -19,8 +19,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-/// The largest offset in a backup. A restore fills gaps in the offsets with empty batches, and this
-/// limit keeps those batches within 32 MB.
+/// The largest offset in a backup. A restore fills gaps in the offsets with empty batches. One
+/// batch of 61 bytes covers up to 2^31 offsets, so 2^50 offsets need 32 MB of them.
 const OFFSET_MAX: i64 = 1 << 50;
 
 const MAGIC: &str = "purlin-backup";
@@ -85,9 +85,10 @@ pub(super) struct Snapshot {
     pub(super) full: bool,
     /// Whether no transaction committed while the end offsets were read.
     pub(super) atomic: bool,
-    /// Compaction during the copy can replace records by later ones beyond the end offsets. This
-    /// says whether the run was able to read on and save those. It is false in snapshots of the
-    /// early release at commit 1691147.
+    /// Whether the backup read past its planned end offsets where compaction required it. While a
+    /// backup runs, the source's compaction can remove a record in favour of a newer one beyond the
+    /// end offset. The snapshot lacks that key unless it saves the newer record too. It is false in
+    /// snapshots of the early release at commit 1691147.
     #[serde(default)]
     pub(super) caught_up: bool,
     /// The run's `--topic` patterns. Empty if it saved every topic.
@@ -140,9 +141,12 @@ pub(super) struct Partition {
     pub(super) end: Offset,
     /// The chunks hold every record below this offset. It equals `end` in a complete snapshot.
     pub(super) copied: Offset,
-    /// Compaction before this time has removed no tombstone or marker that the chunks need.
+    /// When the saved batches were last known to be consistent with the source. After this time,
+    /// the source's compaction may have removed a tombstone or transaction marker that applies to a
+    /// saved record, before the backup has read it.
     pub(super) read_ms: TimestampMs,
-    /// Until the first copy is complete: the epoch of the leader that served its first batch.
+    /// The epoch of the leader that served the first saved batch. It is cleared once the partition
+    /// has been copied to its end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) read_epoch: Option<LeaderEpoch>,
     pub(super) chunks: Vec<Chunk>,

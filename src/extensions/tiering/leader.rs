@@ -1,14 +1,8 @@
 //! The task that uploads, evicts and expires one partition's records during one leader epoch.
 //!
-//! The *tier* is the partition's records in the bucket, in *blocks* that a *manifest* lists. The
-//! metadata has a *pointer* to the manifest, and each new manifest has the next *generation*. A
-//! *head* repeats the pointer in the bucket, for restores. A *retired* head is kept for the grace
-//! period after records were dropped. To *evict* is to delete local records that the tier has. A
-//! *sweep* deletes *orphans*, the objects that no manifest needs, and finds lost blocks.
-//!
-//! The *grace period* is the time for which dropped records stay in the bucket, so that their
-//! deletion can be undone. The *claim* says which copy of the cluster may write to the bucket.
-//! *Attached* objects are those that a restore has taken over from another cluster.
+//! The *tier* is the partition's records in the bucket, in blocks that a *manifest* lists. The
+//! metadata has a pointer to the manifest, and each new manifest has the next *generation*. A
+//! *head* repeats the pointer in the bucket, for restores.
 
 use super::change::PartitionTier;
 use super::handle::{Flush, Handle, TaskSettings, TaskState};
@@ -42,7 +36,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::Instrument as _;
 
-/// The number of sweeps per grace period, while deleted records wait for that period to end.
+/// The number of sweeps per grace period, while deleted records wait for that period to end. The
+/// grace period is the time for which they stay in the bucket, so that their deletion can be
+/// undone. A sweep deletes orphans, the objects that no manifest needs, and finds lost blocks.
 const SWEEPS_PER_GRACE: u64 = 4;
 /// Pause after a failed rebuild of a manifest, which may have downloaded the whole partition.
 const REBUILD_RETRY_MS: u64 = 600_000;
@@ -106,17 +102,18 @@ struct LeaderTask {
     /// An upper bound on the time between sweeps, which is lowered while orphans are likely.
     sweep_within_ms: u64,
     /// Whether a manifest must be committed even if nothing has changed. It is set when a sweep
-    /// finds orphans of the next generation. They may be deleted only once that generation is
-    /// committed.
+    /// finds orphans of the next generation. They could belong to an upload in progress, so they
+    /// may be deleted only once that generation is committed.
     needs_commit: bool,
     /// When rebuilding a lost manifest from its objects last failed.
     rebuild_failed_at: Option<Instant>,
     /// Whether deleted records are waiting for the end of their grace period.
     has_retired: bool,
-    /// Whether deletions were put off because another copy of the cluster may need the objects.
+    /// Whether deletions were put off because another copy of the cluster may need the objects. A
+    /// copy is a second set of nodes with the same cluster id, which competes for the bucket.
     is_sweep_deferred: bool,
-    /// Whether objects that a restore has taken over from another cluster are deleted too. Unlike
-    /// the other configs, this still applies once tiering is turned off.
+    /// Whether attached objects, which a restore has taken over from another cluster, are deleted
+    /// too. Unlike the other configs, this still applies once tiering is turned off.
     deletes_attached: bool,
 }
 
@@ -200,7 +197,8 @@ impl LeaderTask {
         let (bounds, pauses, is_mirrored) = {
             let image = tiering.metadata.image();
             let topic = image.topic_by_id(partition.topic_id()).ok_or(Error::Superseded)?;
-            // The configs are read anew, because a deletion by outdated ones cannot be undone.
+            // The configs are read anew, because outdated retention settings could delete records
+            // that the user now wants to keep.
             self.task_settings.config =
                 image.tier_config(topic, tiering.host.node, &tiering.host.statics());
             let topic_configs =
@@ -307,8 +305,9 @@ impl LeaderTask {
             *self.shared.flush.lock() = Some(Flush::Upto(local.copy_upto));
         }
         let interval_ms = match *self.shared.flush.lock() {
-            // A flush uploads at once, but only while some of its records are not uploaded. If it
-            // only waits for the head, newer records keep their usual interval.
+            // A flush is a request to upload the records below `end` at once. When they are
+            // uploaded, the flush stays set until the head is written, but newer records wait for
+            // the usual interval.
             Some(Flush::Upto(end)) if end > uploaded => 0,
             _ if has_restore_points => {
                 interval_with_restore_points(self.task_settings.upload_interval_ms)
@@ -335,8 +334,9 @@ impl LeaderTask {
             && let Ok(tier) =
                 PartitionTier::new(tiering, partition, self.task_settings.epoch, bounds)
         {
-            // The head is written first, since it will be the only record of the tier. A failure is
-            // ignored, because turning tiering off must work without the bucket.
+            // The head is written first, because once the pointer is removed, nothing else names
+            // the tier's manifest. A failure is ignored, because turning tiering off must work
+            // without the bucket.
             let _ =
                 timeout(Duration::from_millis(BACKOFF_MS_MAX), self.publish_head(&tier, pointer))
                     .await;
@@ -356,8 +356,9 @@ impl LeaderTask {
                 return Err(Error::Superseded);
             }
             if let Err(fenced @ Error::Fenced(_)) = tiering.store() {
-                // Nothing is committed while another copy of the cluster has the bucket, because a
-                // new generation could hide that the bucket is ahead.
+                // Nothing is committed while another copy of the cluster has the bucket. This
+                // cluster detects that it is outdated by finding a head with a higher generation
+                // than its metadata has, and a commit would raise the generation in the metadata.
                 return Err(fenced);
             }
             self.published = None;
@@ -462,7 +463,8 @@ impl LeaderTask {
         match checked {
             Err(error) if error.is_loss() => {
                 self.rebase(tier, pointer, local).await?;
-                // The next sweep is delayed, so that corrupt downloads cannot cause a commit loop.
+                // The next sweep is delayed. If downloads kept arriving corrupt, each sweep would
+                // otherwise find a loss and commit another manifest without a pause.
                 (self.swept_at, self.sweep_within_ms) = (Instant::now(), EARLY_SWEEP_MS);
                 Ok(true)
             }
@@ -507,7 +509,8 @@ impl LeaderTask {
         Ok(true)
     }
 
-    /// Keeps the current head for the grace period. Must precede a commit that drops records.
+    /// Retires the current head: stores a copy of it, which keeps its objects from being swept
+    /// during the grace period. Must precede a commit that drops records.
     async fn retire_head(&mut self, tier: &PartitionTier<'_>) -> Result<(), Error> {
         let Some(pointer) = tier.bounds.pointer().filter(|_| self.task_settings.grace_ms > 0)
         else {
@@ -545,8 +548,8 @@ impl LeaderTask {
         upload: Option<Upload>,
     ) -> Result<bool, Error> {
         if tier.bounds.pointer().is_none() && tier.bounds.generation() > 0 {
-            // Tiering was turned off and on. The old heads are retired or removed first, because a
-            // new head would hide that the last old one is not retired yet.
+            // Tiering was turned off and on. The old heads are removed before the first new commit,
+            // because `remove_old_heads` retires the last of them only while there is no pointer.
             let heads = tier.store.list(&tier.home.heads(tier.index)).await?;
             remove_old_heads(tier, heads.into_keys().collect()).await?;
         }
@@ -623,8 +626,8 @@ fn held_from(tiering: &Tiering, partition: &Partition) -> Offset {
     topics.held_from(partition).unwrap_or(Offset(i64::MAX))
 }
 
-/// Applies local retention to the records that the published `pointer` covers. If blocks with those
-/// records are lost, it evicts nothing and returns the lost blocks.
+/// Deletes the local records that are past local retention and that the published `pointer` covers.
+/// If blocks with those records are lost, it evicts nothing and returns the lost blocks.
 async fn evict(
     tier: &PartitionTier<'_>,
     pointer: Pointer,

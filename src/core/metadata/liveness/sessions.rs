@@ -137,8 +137,8 @@ impl Liveness {
     }
 
     /// Returns the voters whose heartbeats are overdue. If that is most of them, sessions do not
-    /// expire for a while: this controller's own port may be closed, and fencing the others would
-    /// shrink every ISR to this node just before it resigns.
+    /// expire for a while: the others may be alive and only unable to connect to this controller.
+    /// Fencing them would then shrink every ISR to this node, just before it resigns as controller.
     pub(crate) fn note_overdue_voters(&mut self, now_ms: u64, voters: &[NodeId]) -> Vec<NodeId> {
         let is_missed = |(node, age_ms): &(NodeId, u64)| {
             *age_ms >= self.config.session_ms / 2 && voters.contains(node)
@@ -160,8 +160,9 @@ impl Liveness {
         }
     }
 
-    /// Shortens a broker's session by `shortened_by_ms`, until its next heartbeat. This is for the
-    /// previous controller, which gave itself a shorter lease than other brokers get.
+    /// Shortens a broker's session by `shortened_by_ms`, until its next heartbeat. A new controller
+    /// calls this for its predecessor, which relied on a shorter session than other brokers get,
+    /// and can therefore be fenced sooner.
     pub(crate) fn shorten_session(&mut self, node_id: NodeId, shortened_by_ms: u64) {
         if let Some(session) = self.session(node_id) {
             session.shortened_by_ms = shortened_by_ms;

@@ -105,8 +105,9 @@ impl Log {
         let now = self.dir.clock.now();
         let checked = incoming.checked.take();
         let check = |time| validate::check(&incoming, &self.config, origin, time);
-        // If the check fails and this node's clock may be ahead, it is repeated with the earliest
-        // time that it may really be. A timestamp is accepted if it passes either check.
+        // This node's clock may be ahead, which makes valid timestamps look too old. So a failed
+        // check is repeated with the earliest time that the true time could be. A batch is accepted
+        // if it passes either check.
         let ValidatedBatch { mut header, max_timestamp } =
             checked.unwrap_or_else(|| check(now)).or_else(|error| {
                 let earliest = self.dir.clock.expiry_time(now).filter(|time| *time < now);
@@ -414,9 +415,10 @@ pub(crate) fn aborted(
 }
 
 impl Segments {
-    /// Writes the queued batches of a log that is being dropped, or discards them if that fails, so
-    /// that they cannot overwrite the records of the next log in this directory. Batches that are
-    /// in the write-ahead log stay queued, because they are synced before that log opens.
+    /// Writes the queued batches of a log that is being dropped, or discards them if that fails. If
+    /// they were written later, they could overwrite the records of a new `Log` in this directory.
+    /// Batches that are also in the write-ahead log stay queued, because they are synced before a
+    /// new `Log` opens here.
     pub(crate) fn drain_write_stage(&self, wal_member: Option<&WalMember>) {
         let file = self.back().and_then(|active| active.files.pinned());
         if let Some(file) = file.filter(|file| file.write_queued().is_err()) {
@@ -624,9 +626,10 @@ impl SideFiles<'_> {
         opened.map(Some).map_err(|error| self.dir.append_error("opening a gap index", error))
     }
 
-    /// Stores a second copy of the header fields that neither a batch's checksum nor its neighbours
-    /// confirm. New leader epochs go to the file `epoch-starts`. The base offsets next to an offset
-    /// gap go to the gap index.
+    /// Stores a second copy of the header fields in which corruption would otherwise go unnoticed.
+    /// A batch's checksum omits its leader epoch and base offset, so these are verified against the
+    /// neighbouring batches, which is impossible at a new epoch or an offset gap. New leader epochs
+    /// go to the file `epoch-starts`. The base offsets next to an offset gap go to the gap index.
     fn back_up_headers(
         &mut self,
         partition_id: PartitionId,

@@ -2,11 +2,7 @@
 //!
 //! The *catalog* describes the cluster's topics, configs and groups, and has its *restore point*:
 //! the offsets of all groups and saved partitions as of one moment. A *head* is an object that
-//! names one partition's *manifest*, the list of its uploaded objects. An *extent* is the range of
-//! a partition that is restored. Its first part is *attached*, which means that the target uses the
-//! source's objects in place, and the rest is copied. An untiered topic can be saved in
-//! *snapshots*, which are uploaded copies of its records. `--at` restores the state of an earlier
-//! time.
+//! names one partition's *manifest*, the list of its uploaded objects.
 //!
 //! The catalog and the heads are written independently. A head is used unless the catalog says that
 //! its topic was deleted or its tiering turned off. So records never depend on the catalog being
@@ -68,7 +64,7 @@ pub(super) struct Contents<'a> {
     pub(super) topics: BTreeMap<TopicId, TopicFacts>,
     /// The time of the restore point that the extents are based on.
     pub(super) point_ms: Option<TimestampMs>,
-    /// The records that `--at` asks for, and that the bucket lacks.
+    /// The records that a restore to an earlier time (`--at`) needs, and that the bucket lacks.
     pub(super) missing: Vec<Missing>,
     /// For each partition whose objects are not all there, its topic and a description.
     pub(super) lost_objects: Vec<(TopicId, String)>,
@@ -82,8 +78,8 @@ fn is_obsolete(catalog: &Catalog, partition_id: PartitionId, head: &Head) -> boo
     catalog.deleted.contains(&id) || retired >= Some(&head.pointer.manifest.generation)
 }
 
-/// Returns `facts` with the partition count of `other`, if that is higher. The configs that record
-/// how the topic has grown come along.
+/// Returns `facts` with the partition count of `other`, if that is higher. It then also takes from
+/// `other` the configs that list the topic's former partition counts and end offsets.
 fn with_max_partitions(mut facts: TopicFacts, other: &TopicFacts) -> TopicFacts {
     if other.partitions > facts.partitions {
         facts.partitions = other.partitions;
@@ -97,8 +93,8 @@ fn with_max_partitions(mut facts: TopicFacts, other: &TopicFacts) -> TopicFacts 
 }
 
 /// Describes the newest topic of each name, from the catalog or a head, whichever is later. With
-/// `earlier`, only topics created by that time count, and an untiered topic that is saved in
-/// snapshots gets its configs of that time.
+/// `earlier`, only topics created by that time count, and an untiered topic gets its configs of
+/// that time if it has topic snapshots, which are uploaded copies of its records.
 fn topics<'a>(
     catalog: Option<&Catalog>,
     heads: impl Iterator<Item = (&'a PartitionId, &'a Head)>,
@@ -314,7 +310,8 @@ impl<'a> Contents<'a> {
         for (partition_id, uploaded, loss) in read_result.into_iter().flatten() {
             partitions.insert(partition_id, uploaded);
             match loss {
-                // A restore with `--at` works out its missing offsets separately.
+                // With `--at` this is only a warning, because `TimeRestore::extents` below finds
+                // the missing offsets that such a restore needs.
                 Some(loss) if options.at.is_some() => meter.warn(loss),
                 loss => lost_objects.extend(loss.map(|loss| (partition_id.topic_id, loss))),
             }
@@ -361,7 +358,8 @@ impl<'a> Contents<'a> {
         self.catalog.as_ref()?.point.as_ref()
     }
 
-    /// Chooses what to restore of each partition of the topics that have a tier or snapshots.
+    /// Chooses the extent, which is the range of offsets to restore, for each partition of the
+    /// topics that are tiered or have topic snapshots.
     async fn choose_extents(
         &self,
         tier: &Tier,
@@ -427,8 +425,8 @@ impl<'a> Contents<'a> {
     }
 
     /// Describes the contents as a backup's `Snapshot` that has no record files. No group offset in
-    /// it lies beyond its partition's end. Also returns the groups for which the restore point has
-    /// no position. They begin at a log start.
+    /// it lies beyond its partition's end. Also returns the partitions in which the restore point
+    /// has no offset for a group. The group reads those again from the log start.
     pub(super) fn snapshot(&self) -> Result<(Snapshot, ReplayingGroups), Error> {
         // Every field is named, so that a restore cannot overlook a new one.
         let Catalog {
@@ -488,9 +486,9 @@ impl<'a> Contents<'a> {
     /// Describes a topic as a backup would, with the configs that the target should give it.
     fn topic(&self, id: TopicId, facts: &TopicFacts) -> Topic {
         let mut configs = facts.configs.clone();
-        // Configs that apply only to the source are dropped. One of them allows a cluster to delete
-        // the objects of the cluster that it was restored from. If the target inherited it, the
-        // target could delete the source's objects.
+        // Configs that apply only to the source are dropped. `delete_attached` allows a cluster to
+        // delete the objects of the cluster that it was restored from. If the target inherited it,
+        // the target could delete the source's objects.
         let delete_attached = topic::REMOTE_DELETE_ATTACHED.name;
         for config in THROTTLE_KEYS.into_iter().chain([RESTORE_CONFIG, delete_attached]) {
             configs.remove(config);

@@ -175,8 +175,9 @@ impl Promotion<'_> {
             Some((topic.clone(), director.end_offset_history.borrow().write_activity(topic)?))
         });
         let mut activities = Vec::from_iter(probed.into_iter().flatten().chain(observed));
-        // A source other than Purlin cannot be fenced, so the wait also allows for a slow producer
-        // that was not detected. At a fenced Purlin source, such a producer would get an error.
+        // A producer that writes rarely cannot be detected among frequent writes of others. A
+        // fenced Purlin source would refuse its next write, but any other source would accept it,
+        // and the record would not be mirrored. For those, the wait assumes such a producer.
         if !is_purlin? {
             activities.iter_mut().for_each(|(_, activity)| activity.assume_hidden_producer());
         }
@@ -271,8 +272,9 @@ impl Promotion<'_> {
                         return fail(format!("{name}-{index} is stopped: {cause}"));
                     }
                     is_failing |= progress.is_none_or(|progress| progress.problem.is_some());
-                    // A doubted checkpoint means that the copy is still being compared with the
-                    // source.
+                    // A checkpoint is doubted if the source's compaction may have removed a
+                    // tombstone or marker before it was mirrored. The partition is then still being
+                    // compared with the source.
                     is_comparing |= progress.is_some_and(|progress| {
                         progress.is_current && progress.checkpoint.is_doubted
                     });

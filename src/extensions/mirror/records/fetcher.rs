@@ -52,8 +52,9 @@ struct Fetcher<'a> {
     broker: NodeId,
     connection: Connection,
     session: FetchSession,
-    /// How many times the size of a fetch is halved. Kafka refuses a response that exceeds what is
-    /// left of a quota, so smaller ones get through sooner.
+    /// How many times the size of a fetch is halved. If a response would exceed what is left of the
+    /// mirror's fetch quota, Kafka sends it without records. A smaller fetch therefore gets records
+    /// sooner.
     size_halvings: u32,
     /// The time until which the source broker throttles this connection. A request that is sent
     /// before then could time out.
@@ -287,8 +288,10 @@ impl Fetcher<'_> {
 }
 
 /// Whether the row has idempotency keys of HTTP writes, while the topic has fewer partitions here
-/// than at the source. Such batches must not be copied yet. After a failover, a client's retry
-/// would be divided among fewer partitions, miss its first attempt, and be stored twice.
+/// than at the source. Such batches must not be copied yet. A key is recognised only in the
+/// partition that has its batch. If a client retried its write here after a failover, its records
+/// would be spread over fewer partitions than at the source. They could then reach a partition that
+/// does not know the key, and be stored twice.
 fn has_keys_for_missing_partitions(task: &Task, topic: TopicId, row: &PartitionData) -> bool {
     let lacks = |count| {
         task.node.image().topic_by_id(topic).is_some_and(|topic| topic.partition_count() < count)

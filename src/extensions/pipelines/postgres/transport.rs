@@ -99,7 +99,8 @@ impl Transport {
             let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
             let binding = certificate.and_then(|der| tls::channel_binding(der));
             let binding = binding.unwrap_or_else(ChannelBinding::none);
-            // "Direct" makes the login call `EstablishedTls` without asking the server again.
+            // TLS is already set up. With `Direct`, tokio-postgres calls `EstablishedTls` at once,
+            // and does not send the server a second `SSL_REQUEST`.
             config.ssl_mode(SslMode::Require).ssl_negotiation(SslNegotiation::Direct);
             (Box::new(stream) as Box<dyn Io>, Some(binding))
         } else {

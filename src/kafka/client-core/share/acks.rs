@@ -58,8 +58,8 @@ pub struct Acknowledgement {
 #[non_exhaustive]
 #[must_use = "an acknowledgement may have failed"]
 pub struct Commit {
-    /// The acknowledgements that a broker confirmed. It also confirms one for a record that the
-    /// group has already moved past.
+    /// The acknowledgements that a broker confirmed. A broker also confirms the acknowledgement of
+    /// a record that the group has already moved past.
     pub confirmed: Vec<Acknowledgement>,
     /// The acknowledgements that failed. `INVALID_RECORD_STATE` means that a lock in that partition
     /// had expired.

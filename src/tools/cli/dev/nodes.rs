@@ -309,7 +309,8 @@ fn reserve_port(address: SocketAddr) -> io::Result<TcpSocket> {
 impl Drop for Nodes {
     fn drop(&mut self) {
         self.children.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
-        // All nodes are frozen first, so that none reports the end of another as a fault.
+        // All nodes get SIGSTOP before any is killed. Otherwise a node that still runs could see
+        // another one die, and report that as a fault.
         for child in &self.children {
             let _ = kill_process(Pid::from_child(child), Signal::STOP);
         }

@@ -150,7 +150,7 @@ pub(super) fn open(files: &[PathBuf]) -> Result<Vec<Input>, Failure> {
 pub(super) type StopReason = Option<Failure>;
 
 /// Reads all inputs to their end, or until the channel closes. Signals `plain_json` if the first
-/// value is JSON and values are not being encoded.
+/// value starts like a JSON object and no encoder is set for values.
 pub(super) fn read_all(
     mut inputs: Vec<Input>,
     settings: &RecordSettings,

@@ -9,7 +9,8 @@
 //! the faster route. A *group* is a set of streams whose segment syncs start together.
 //!
 //! The second write is deferred, so the write-ahead log looks faster than it is. A trial's first
-//! groups catch up on that write, and their time therefore counts against the write-ahead log.
+//! groups also sync the segment bytes that the write-ahead log has left unsynced. Their time is
+//! therefore measured as part of the write-ahead log's period.
 //!
 //! This module reads no clock: callers pass the time since the flusher's start.
 
@@ -22,14 +23,15 @@ use std::time::Duration;
 const STALLED_SYNC_MIN: Duration = Duration::from_millis(20);
 
 /// The device counts as short of bandwidth if the syncs of the write-ahead log compete with the
-/// second write for this long, and for this share of the period. Only time in syncs counts, because
-/// between them the node waits for clients, which no other route would change.
+/// second write for `CONTENDED_TOTAL_MIN` in all, and for `CONTENDED_SHARE_MIN` of the period. Only
+/// time in syncs counts, because between them the node waits for clients, which no other route
+/// would change.
 const CONTENDED_TOTAL_MIN: Duration = Duration::from_millis(500);
 const CONTENDED_SHARE_MIN: f64 = 0.4;
 
 /// Stalls give an earlier sign that the device is short of bandwidth. If `STALLED_SHARE_MIN` is
-/// reached, this much time in stalls during background syncs replaces `CONTENDED_TOTAL_MIN`. Stalls
-/// at other times do not count, because they may be transient.
+/// reached and `Period::stalled_by_reclaim` is at least this long, `CONTENDED_TOTAL_MIN` need not
+/// be reached. Stalls at other times do not count, because they may be transient.
 const RECLAIM_STALL_TOTAL_MIN: Duration = Duration::from_millis(200);
 /// If stalled syncs take this share of the period, `CONTENDED_SHARE_MIN` need not be reached.
 const STALLED_SHARE_MIN: f64 = 0.2;
@@ -53,9 +55,9 @@ const STREAM_PERIOD: Duration = Duration::from_secs(1);
 /// A trial ends after this long, even if too few flushes came to decide it.
 const TRIAL_MAX: Duration = Duration::from_secs(15);
 
-/// Streams cost more CPU, so they must be faster than the write-ahead log by this share to win a
-/// trial. If the write-ahead log was stalled for this share of the time, they may instead be slower
-/// by this share.
+/// Streams cost more CPU, so to win a trial they must reach `1 + MARGIN` times the rate of the
+/// write-ahead log. If its stalled syncs took at least `MARGIN` of the period, `1 - MARGIN` times
+/// its rate is enough.
 const MARGIN: f64 = 0.1;
 
 /// Streams that have won a trial end after this many periods in a row below `POOR_SHARE` of the
@@ -213,8 +215,9 @@ impl StreamPolicy {
         }
     }
 
-    /// Counts a flush that has synced its segment outside a group. One that is too large for the
-    /// write-ahead log can still be a stream's, so both routes must count it.
+    /// Counts a flush that has synced its segment outside a group. A flush can be too large for the
+    /// write-ahead log and still be within `STREAM_FLUSH_BYTES`. Streams would count its bytes, so
+    /// the write-ahead log's period must count them too, or the two rates could not be compared.
     pub(super) fn note_ungrouped_flush(&mut self, bytes: u64) {
         if STREAM_FLUSH_BYTES.contains(&bytes) {
             self.period.bytes += bytes;

@@ -35,7 +35,8 @@ struct Repair {
     needs_empty_table: bool,
 }
 
-/// A record that reports an alteration which has not been made to its target table.
+/// A record that reports an `ALTER TABLE` at the source, which the user has not yet repeated on the
+/// target table.
 pub(super) struct SchemaMismatch<'a> {
     /// The record's index among those that were checked.
     pub(super) index: usize,
@@ -46,8 +47,9 @@ pub(super) struct SchemaMismatch<'a> {
 }
 
 /// Finds the first record that reports an alteration which its target table lacks. `table_of` gives
-/// the target table for a record's index. If a jq filter `transforms` the rows, truncate events are
-/// not checked, because only the rows show which columns arrive.
+/// the target table for a record's index. `transforms` is set if a jq filter changes the rows.
+/// Truncate events are then not checked, because they describe the source's columns, and the filter
+/// may output others.
 pub(super) async fn check<'a>(
     client: &Client,
     records: &[Record],

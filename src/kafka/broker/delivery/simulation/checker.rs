@@ -6,8 +6,7 @@
 //! successful response.
 //!
 //! A *step* is the simulation's count of events, and orders them. Leaders, members and holders are
-//! identified by number. In an *ordered* group, records with the same key are delivered one at a
-//! time, in offset order.
+//! identified by number.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +19,8 @@ struct Claim {
     until_ms: i64,
     /// Whether the member has acknowledged the record and has no response yet.
     is_pending: bool,
-    /// Its member has sent an acknowledgement that ends it, so other leaders need not respect it.
+    /// Whether the member has sent an acknowledgement that ends this lock. Other leaders may then
+    /// deliver the next record of its key.
     has_ended: bool,
 }
 
@@ -88,7 +88,8 @@ impl DeliveryChecker {
         [&self.accepted, &self.dead_lettered, &self.removed].iter().any(|set| set.contains(&offset))
     }
 
-    /// Checks that the record may be delivered now, and notes the member's lock on it.
+    /// Checks that the record may be delivered now, and notes the member's lock on it. With
+    /// `is_ordered`, records with the same key must be delivered one at a time, in offset order.
     pub(super) fn deliver(&mut self, delivery: &Delivery) -> CheckResult {
         let Delivery { leader, member, offset, until_ms, .. } = *delivery;
         let key = *self.records.get(&offset).ok_or(format!("{offset} is no committed record"))?;
@@ -253,7 +254,8 @@ impl DeliveryChecker {
         own.for_each(|(_, claim)| claim.until_ms = i64::MIN);
     }
 
-    /// Notes the record's dead letter. Fails if it is a second one, or if nothing explains it.
+    /// Notes the record's dead letter. Fails if it is a second one, or if the record was never
+    /// delivered, given up or removed from the log.
     pub(super) fn dead_letter(&mut self, offset: i64) -> CheckResult {
         let is_removed_job = self.removed.contains(&offset) && self.records.contains_key(&offset);
         if !self.delivered.contains_key(&offset)

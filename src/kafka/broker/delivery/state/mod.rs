@@ -10,24 +10,21 @@
 //! those that wait for a back-off, a delay, an earlier record of their key or their dead letter.
 //! `runs` has the few others, which are called *active*. Requests look only at `runs`.
 //!
-//! A *job* is a record to deliver, and a *run* is a range of active records in the same state. A
-//! *scan* reads records' keys and delivery times ahead of their delivery. The *store* is the share
-//! coordinator. A *receipt* stands for the lock of an HTTP caller, which has no share session.
+//! A *job* is a record to deliver, and a *run* is a range of active records in the same state.
 //!
 //! Invariants:
 //! - An offset has at most one owner.
-//! - An acknowledgement has no effect on delivery until it is stored, and is undone if that fails.
-//!   If locks are stored too, an acknowledgement that finishes a record is written again instead.
-//! - A receipt's lock is stored before it is handed out, so it binds every later leader.
+//! - An acknowledgement has no effect on delivery until the share coordinator has stored it, and is
+//!   undone if that fails. If locks are stored too, an acknowledgement that finishes a record is
+//!   written again instead.
+//! - An HTTP caller has no share session, and gets a receipt for its lock. That lock is stored
+//!   before the receipt is handed out, so it binds every later leader.
 //! - The start offset moves only over records stored as finished.
 //! - The next record of a key is delivered only after the previous one is stored as finished or
 //!   given up.
 //! - A record that needs a dead letter is finished only once the letter is replicated.
 //! - If the log deletes a job that was scanned or delivered, the job is counted as expired once.
 //! - Work is proportional to ranges, not records, unless records wait.
-//!
-//! A *dead letter* is the record that is written to another topic for a record that the group has
-//! *given up*. A `Mutant` is a deliberate bug that tests can switch on.
 
 mod acknowledge;
 mod acquire;
@@ -80,7 +77,8 @@ pub(crate) struct Policy {
     pub(crate) backoff_ms_max: i64,
     /// Whether the records of one key are delivered one at a time, in order.
     pub(crate) is_ordered: bool,
-    /// Whether a record that is given up gets a dead letter.
+    /// Whether a record that the group gives up gets a dead letter, which is a record about it in
+    /// another topic.
     pub(crate) has_dead_letters: bool,
     /// Whether a record's header may postpone its delivery.
     pub(crate) has_delays: bool,
@@ -89,7 +87,8 @@ pub(crate) struct Policy {
 }
 
 impl Policy {
-    /// Whether a record must be read before its delivery.
+    /// Whether records must be scanned, which means that their keys and delivery times are read
+    /// ahead of their delivery.
     fn scans(&self) -> bool {
         self.is_ordered || self.has_delays
     }
@@ -127,9 +126,10 @@ impl Policy {
         len(&(run.offsets.start..end)).unsigned_abs()
     }
 
-    /// Ends a lock that expired or lost its session without an acknowledgement. A member's lock
-    /// from an earlier leader never uses up the last delivery, because members cannot acknowledge
-    /// across a change of leader.
+    /// Ends a lock that expired or lost its session without an acknowledgement. If an earlier
+    /// leader granted the lock to a member, the record keeps at least one more delivery. That
+    /// member could not acknowledge after the change of leader, so the record must not be given up
+    /// for it.
     fn unlock(&self, run: &mut Run, retry_at_ms: i64) {
         if run.lock().is_some_and(|lock| lock.is_inherited() && !lock.owner.is_receipt()) {
             run.deliveries = run.deliveries.min(self.delivery_limit.saturating_sub(1));
@@ -212,7 +212,8 @@ pub(crate) struct Counts {
     pub(crate) behind_key: u64,
 }
 
-/// One group's progress through one partition. Times are monotonic.
+/// One group's progress through one partition. Locks and back-offs are timed by the monotonic
+/// clock, and delayed records by the wall clock.
 #[derive(Debug)]
 pub(crate) struct SharePartition {
     policy: Policy,
@@ -220,7 +221,7 @@ pub(crate) struct SharePartition {
     waiting: Waiting,
     /// The unfinished records of each key, for ordered delivery.
     keys: Keys,
-    /// Tracks the pages in which the store keeps the waiting records.
+    /// Tracks the pages in which the share coordinator keeps the waiting records.
     pub(crate) index: Index,
     /// The offset below which every tracked record has been scanned.
     scanned: Offset,
@@ -230,7 +231,9 @@ pub(crate) struct SharePartition {
     /// How often the log cleaner had run when the last [`VerificationScope::All`] began.
     cleaner_runs_at_last_verification: Option<u64>,
     /// The number of fetches in a row that got no fresh record. A record is not fresh if it is a
-    /// retry, or has waited behind an earlier record of its key.
+    /// retry, or has waited behind an earlier record of its key. At
+    /// `FETCHES_WITHOUT_FRESH_RECORDS_MAX`, one fetch skips such records, so that they cannot
+    /// starve the fresh ones.
     fetches_without_fresh_records: u8,
     now: Time,
     log_start: Offset,

@@ -1,10 +1,9 @@
 //! ShareGroupHeartbeat: members join, stay and leave, and the group is reassigned.
 //!
 //! A member "with receipts" is one that a node runs on behalf of its HTTP callers, who acknowledge
-//! records by tokens called receipts. `backlogs` are the partitions whose assigned members do not
-//! keep up, and which other members ("helpers") are therefore given too. A `Step` is one turn of
-//! the coordinator: it has the time and the topics, and collects the records that are appended
-//! together. A member's "target" is the assignment that the assignor wants it to have.
+//! records by tokens called receipts. A `Step` is one turn of the coordinator: it has the time and
+//! the topics, and collects the records that are appended together. A member's "target" is the
+//! assignment that the assignor wants it to have.
 
 use super::assignor::{Assignment, TopicSubscribers, assign};
 use super::state::{ShareGroup, by_topic, member_bytes, to_stored};
@@ -36,8 +35,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Interval at which a member is sent its assignment again, and the share state of its topics is
 /// initialised if it is missing.
 pub(crate) const ASSIGNMENT_REPEAT_MS: i64 = 30_000;
-/// The longest heartbeat interval of a member that lacks some partitions of its topics. It is
-/// short, so that the member soon learns when it is given a partition with a backlog.
+/// The longest heartbeat interval of a member that lacks some partitions of its topics. Such a
+/// member can become a helper: it is also given a partition whose assigned members do not keep up.
+/// The interval is short so that it learns of this soon.
 const HELPER_HEARTBEAT_MS: i32 = 1_000;
 
 /// The member epoch with which a heartbeat asks to join the group.
@@ -197,8 +197,9 @@ impl ShareGroups<'_> {
         None
     }
 
-    /// Moves a member to its target. Returns its response, and the topics whose share state must be
-    /// initialised before the response is sent.
+    /// Moves a member to its target. `backlogs` are the partitions whose assigned members do not
+    /// keep up, and which this member may be given too. Returns its response, and the topics whose
+    /// share state must be initialised before the response is sent.
     fn reconcile_share_member(
         &mut self,
         step: &mut Step<'_>,
@@ -247,9 +248,9 @@ impl ShareGroups<'_> {
             || member.sent_at_ms.is_none_or(|at_ms| now_ms - at_ms >= ASSIGNMENT_REPEAT_MS);
         let mut to_initialize = Vec::new();
         if sends_assignment {
-            // If the assignment changes while the epoch stays, the next heartbeat cannot show
-            // whether this response arrived. So `sent_at_ms` is cleared, and the assignment is sent
-            // once more.
+            // The epoch in a member's next heartbeat normally shows whether it got this response.
+            // If the assignment changes while the epoch stays, a lost response would go unnoticed.
+            // So `sent_at_ms` is cleared, and the assignment is sent once more.
             let is_unconfirmable = is_reassigned && epoch == request.member_epoch;
             member.sent_at_ms = (!is_unconfirmable).then_some(now_ms);
             to_initialize.extend(topics.keys().copied());
@@ -307,7 +308,8 @@ impl ShareGroup {
             // A member with receipts serves many callers, which send heartbeats without tracking
             // the epoch.
             Some(member) if member.has_receipts() => Ok(()),
-            // The previous epoch means that a response was lost (KAFKA-19233).
+            // The previous epoch is accepted too, because a member still sends it if the response
+            // with its new epoch was lost (KAFKA-19233).
             Some(member)
                 if epoch > 0 && epoch != member.epoch && epoch != member.previous_epoch =>
             {
@@ -378,9 +380,10 @@ fn updated_member_value(
     }
 }
 
-/// The metadata of the member through which a node hands out receipts. A heartbeat names only the
-/// topic of one caller, who may have no right to the others, so the subscription accumulates for as
-/// long as it fits.
+/// The metadata of the member through which a node hands out receipts. Each heartbeat is sent for
+/// one HTTP caller and names only that caller's topic, since the caller may have no right to the
+/// others. The topic is therefore added to the old subscription. If the result would exceed
+/// `MEMBER_BYTES_MAX`, the old subscription is dropped.
 fn receipt_member_value(
     old: Option<&ShareMemberValue>,
     new: ShareMemberValue,

@@ -41,7 +41,7 @@ fn summarize_names(names: impl IntoIterator<Item = impl ToString>) -> String {
     }
 }
 
-/// Rejects a topology that is invalid or too large, whichever topics exist.
+/// Rejects a topology that is invalid or too large, regardless of which topics exist.
 pub(super) fn check(topology: &Topology) -> Result<(), String> {
     let parts = &topology.subtopologies;
     let copartitioned_count: usize = parts
@@ -192,8 +192,9 @@ impl Layout {
     pub(super) fn of(topology: &Topology, topics: &dyn Topics) -> Self {
         let parts = &topology.subtopologies;
         // If the first attempt fails, the second takes the partition counts of existing repartition
-        // topics as minimums. The classic protocol visits subtopologies in another order, and may
-        // have created those topics with more partitions.
+        // topics as minimums. The application may have run with the classic group protocol before.
+        // Its assignor visits subtopologies in another order, and may have created those topics
+        // with more partitions.
         let existing = |name: &Str| topics.by_name(name).map_or(0, |topic| topic.partition_count);
         Self::derive(parts, topics, &|_| 0)
             .or_else(|problem| Self::derive(parts, topics, &existing).map_err(|_| problem))
