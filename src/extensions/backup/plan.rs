@@ -39,8 +39,9 @@ const LOADING_CONFIGS: [(&str, &str); 4] = [
 const LOADING_CONFIGS_WITHOUT_UPLOADS: [(&str, &str); 2] =
     [(topic::LOCAL_RETENTION_BYTES.name, "-2"), (topic::LOCAL_RETENTION_MS.name, "-2")];
 
-/// Keeps the source's objects while a topic is loaded. A failed restore may need its topics
-/// deleted, and then needs those objects again.
+/// Keeps the target from deleting the source's objects while a topic is loaded. After a failed
+/// restore, the operator may delete its topics and start again, and the new run needs those
+/// objects.
 const LOADING_CONFIG_IF_ATTACHED: (&str, &str) = (topic::REMOTE_DELETE_ATTACHED.name, "false");
 
 /// The advice in the error for a target that has no object store.
@@ -104,8 +105,9 @@ pub(super) fn has_flag(configs: &Configs, flag: Key<bool, purlin_settings::Topic
 }
 
 /// Returns the topic's value of `purlin.restore`, which says which restore is loading it. For an
-/// attached topic it includes the topic's id. The source cluster may still be running, and may give
-/// the name to another topic before the restore is resumed.
+/// attached topic it includes the topic's id. The source cluster may still be running, and may
+/// delete and recreate the topic before the restore is resumed. The id keeps the resumed restore
+/// from taking the new topic for the one that it began to load.
 pub(super) fn topic_marker(marker: &str, topic: &Topic) -> String {
     let content_hash =
         topic.content_hash.map(|content_hash| format!(":{content_hash:08x}")).unwrap_or_default();

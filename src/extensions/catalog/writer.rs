@@ -2,11 +2,7 @@
 //!
 //! The *catalog* describes the cluster in its bucket, and holds its *restore point*: the offsets of
 //! all groups and partitions as of one moment. Each *version* is a new object, whose name begins
-//! with a position in the metadata log. The *keeper* is the one node that writes them. A bucket is
-//! *adopted* if the cluster continues what another copy of it has written there. *Parts* are fields
-//! of the catalog that are stored as separate objects, which later versions reuse. A *snapshot* is
-//! an uploaded copy of a topic's records. The *grace period* is the time for which deleted data
-//! stays in the bucket.
+//! with a position in the metadata log. The *keeper* is the one node that writes them.
 
 use super::describe::describe;
 use super::point::{CatalogInputs, PointScheduler};
@@ -32,8 +28,9 @@ use tokio::time::Instant;
 /// one if the newest is corrupt.
 const VERSIONS_KEPT: usize = 2;
 
-/// How long a replaced version stays, unless the grace period for deleted data is shorter. An
-/// external tool that copies the bucket may have listed that version, and not read it yet.
+/// How long a replaced version stays, unless the *grace period*, for which deleted data stays in
+/// the bucket, is shorter. An external tool that copies the bucket may have listed that version,
+/// and not read it yet.
 const REPLACED_VERSION_KEPT_MS: u64 = 600_000;
 
 /// The state of one node's term as keeper of the catalog.
@@ -43,8 +40,8 @@ pub(super) struct Writer {
     cluster: ClusterId,
     /// The last known content of the catalog.
     known: Catalog,
-    /// Whether `known` is in the bucket. It starts false, so that a new version supersedes whatever
-    /// the previous keeper still writes.
+    /// Whether `known` is in the bucket. It starts false, so that this keeper always writes a
+    /// version. An upload of the previous keeper that arrives late is then not the newest version.
     is_stored: bool,
     /// Counts this writer's versions, to order those with the same position.
     sequence: u64,
@@ -52,18 +49,22 @@ pub(super) struct Writer {
     /// them.
     versions: Option<BTreeSet<String>>,
     /// The lowest position for a version's name, above that of every stored version. It is needed
-    /// because an adopted bucket can be ahead of the metadata log.
+    /// for an *adopted* bucket, in which this cluster continues what another copy of the cluster
+    /// has written. That copy's positions can be ahead of this metadata log.
     name_position_min: u64,
     /// Decides when a new restore point is due, and takes it.
     point_scheduler: PointScheduler,
     /// When the newest version was last known to exist.
     checked_at: Instant,
-    /// When this writer recently replaced a version. One older version stays in the bucket for each
-    /// of these times.
+    /// The times at which this writer stored a version within the last `REPLACED_VERSION_KEPT_MS`,
+    /// or the grace period if that is shorter. With three entries, the newest version and the three
+    /// that were replaced stay in the bucket.
     replacement_times: VecDeque<Instant>,
-    /// Deletes the snapshots and parts that are no longer referenced.
+    /// Deletes the *snapshots* (uploaded copies of a topic's records) and the `parts` that are no
+    /// longer referenced.
     sweeper: Sweeper,
-    /// The parts that are already stored, and that the next version can reuse.
+    /// The *parts* that are already stored. These are fields of the catalog that are kept as
+    /// separate objects, so that the next version can reuse them.
     parts: Parts,
 }
 

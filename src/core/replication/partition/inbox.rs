@@ -1,16 +1,16 @@
 //! A buffer through which flush jobs, flush results and followers' acknowledgements pass without
 //! the partition's lock.
 //!
-//! An append leaves its flush job here for the flusher. The result of that flush and the followers'
-//! acknowledgements wait here until one of them completes a commit (see `replica::fast_path`). A
-//! leader collects them in a `Tally`, which tells when a commit is complete. A follower
-//! acknowledges by fetching, so a *fetch* here is an acknowledgement. The flusher is the task that
-//! runs flush jobs. A *step* is one transition of the replica's state machine.
+//! An append leaves its flush job here for the flusher task. The result of that flush and the
+//! followers' acknowledgements wait here until one of them completes a commit (see
+//! `replica::fast_path`). A leader collects them in a `Tally`, which tells when a commit is
+//! complete. A follower acknowledges by fetching, so a *fetch* here is an acknowledgement. A *step*
+//! is one transition of the replica's state machine.
 //!
 //! Invariants:
 //! - The holder of the partition's lock empties the inbox before or along with its own step, so it
-//!   sees all that has arrived. It also takes back a flush job that has not begun, so that later
-//!   appends share that sync.
+//!   sees all that has arrived. It also cancels a flush job that the flusher has not taken yet, so
+//!   that one later sync covers both that job's append and the holder's own.
 //! - The inbox describes the partition as of the last release of that lock.
 //!
 //! The inbox's lock is taken after the partition's, and is never held during I/O.

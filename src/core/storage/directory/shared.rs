@@ -2,10 +2,8 @@
 //!
 //! The caches and budgets live here, so that their bounds hold however many logs a node has.
 //!
-//! The quarantine holds copies of bytes that were removed from logs. The scrub is the background
-//! search for corruption, and a hole is a corrupt or missing range of a segment. The files
-//! `durable-offsets` and `epoch-starts` record how far each log was flushed, and where its leader
-//! epochs begin.
+//! The quarantine holds copies of bytes that were removed from logs. The files `durable-offsets`
+//! and `epoch-starts` record how far each log was flushed, and where its leader epochs begin.
 
 use super::job_memory::JobMemory;
 use super::layout::Layout;
@@ -72,11 +70,11 @@ impl Default for SharedBounds {
 pub struct IntegrityStats {
     /// The files in the quarantine.
     pub quarantined: Vec<QuarantinedFile>,
-    /// Bytes that the scrub has verified.
+    /// Bytes that the *scrub*, the background search for corruption, has verified.
     pub scrubbed_bytes: u64,
     /// Scrub passes over all logs.
     pub scrub_passes: u64,
-    /// Holes that were found.
+    /// *Holes* that were found. A hole is a corrupt or missing range of a segment.
     pub corrupt_ranges: u64,
     /// Holes that were repaired from a peer.
     pub repaired_ranges: u64,

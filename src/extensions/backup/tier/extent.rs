@@ -1,17 +1,14 @@
 //! Chooses the *extent* of each partition: the offsets that a restore from tiered storage takes.
 //!
 //! Records are in objects called *blocks*. A *head* names the manifest that lists a tiered
-//! partition's blocks, and a *retired* head is one from before a deletion. A *snapshot* has the
-//! blocks that were uploaded for a *restore point*, which records the offsets (the *cut*) of all
-//! partitions and groups as of one moment.
+//! partition's blocks. A *restore point* records the offsets of all partitions and groups as of one
+//! moment.
 //!
 //! Transactions are restored only up to the point, where all partitions agree on them. Later
 //! records outside of transactions are safe to restore: groups go back to the point, and at worst
 //! process them again.
 //!
-//! The *source* is the cluster that uploaded the records, and the *target* is the one restored
-//! into. The target can *attach* a manifest, which makes it serve those blocks in place. Deleted
-//! records stay in the bucket for a *grace period*.
+//! The source cluster has uploaded the records, and they are restored into the target cluster.
 
 use super::contents::{UploadedPartition, uploaded};
 use crate::Later;
@@ -30,10 +27,11 @@ use std::ops::Range;
 #[derive(Debug, Default)]
 pub(super) struct Extent {
     pub(super) start: Offset,
-    /// The end of the offsets that the target serves from the source's objects.
+    /// The end of the *attached* offsets, which the target serves from the source's objects.
     pub(super) attached: Offset,
     pub(super) end: Offset,
-    /// The manifest of a retired head, if the target must attach it instead of the newest one.
+    /// The manifest of a *retired* head, which is one from before a deletion of records, if the
+    /// target must attach it instead of the newest one.
     pub(super) retired: Option<Pointer>,
     /// The blocks from `attached` on, which are copied, in order. They may overlap.
     pub(super) copied: Vec<Blocks>,
@@ -49,7 +47,8 @@ pub(super) struct Extent {
     pub(super) may_grow: bool,
 }
 
-/// Consecutive blocks of one head or snapshot, with the location of their objects.
+/// Consecutive blocks of one head or snapshot, with the location of their objects. A *snapshot* has
+/// the blocks that were uploaded for a restore point.
 #[derive(Debug, Clone)]
 pub(super) struct Blocks {
     store: Store,
@@ -75,7 +74,8 @@ pub(super) enum PointDeviation {
     Unsaved,
     /// Records that a group had yet to process were deleted after the point.
     Deleted,
-    /// As `Deleted`, but the records were within their grace period, and are restored.
+    /// As `Deleted`, but the records are restored. They were within the *grace period*, for which
+    /// deleted records stay in the bucket.
     Undeleted,
 }
 
@@ -208,8 +208,9 @@ impl Source<'_> {
     }
 
     /// The extent of a tiered partition at a restore point. `saved` is the partition's state in
-    /// that point. `unprocessed` is the lowest offset that a restored group has yet to read.
-    /// `later` says which records from after the point to take.
+    /// that point, and its `cut` has the partition's offsets at that moment. `unprocessed` is the
+    /// lowest offset that a restored group has yet to read. `later` says which records from after
+    /// the point to take.
     pub(super) async fn at_point(
         &self,
         saved: Option<Saved>,

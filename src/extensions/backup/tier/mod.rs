@@ -3,9 +3,7 @@
 //! The source's *catalog* describes its topics, configs and groups, and its *heads* say what each
 //! partition has uploaded. They are turned into a backup `Snapshot` without record files, which the
 //! usual restore job loads. Records are *attached*: the target serves them from the source's
-//! objects. A restore with `--at` instead *copies* the topics as they were at an earlier time. A
-//! *restore point* has the offsets of groups and partitions as of one moment, and `--later` chooses
-//! which of the records after it are restored.
+//! objects. A restore with `--at` instead *copies* the topics as they were at an earlier time.
 //!
 //! Invariant: a restore writes nothing to the bucket.
 
@@ -59,7 +57,9 @@ const INCOMPLETE_ADVICE: &str = "the rest is restored, and these topics refuse w
 const INCOMPLETE_DRY_RUN_ADVICE: &str = "--allow-missing to accept that; without it, a restore loads the rest, \
     leaves these topics read-only, and fails";
 
-/// Creates the source's topics in the cluster, and attaches their uploaded records.
+/// Creates the source's topics in the cluster, and attaches their uploaded records. The catalog's
+/// *restore point* has the offsets of groups and partitions as of one moment, and `--later` chooses
+/// which of the records after it are restored.
 pub fn restore<'a>(
     session: &'a Session<'_>,
     tier: &'a Tier,

@@ -81,8 +81,9 @@ pub(super) struct Mapper {
     last_column_id: i32,
     /// The columns that each record schema calls for.
     wanted: BTreeMap<Source, WantedColumns>,
-    /// The converters to the newest format, by record schema. A schema has one only if that format
-    /// has its columns.
+    /// The converters to the draft, or else to the accepted format, by record schema. A record
+    /// schema has a converter only once that format has its columns, so `draft_for` skips such
+    /// schemas.
     converters: Converters,
     /// Converts the keys of tombstones, which have no schema.
     key_converter: Option<Converter>,
@@ -230,8 +231,9 @@ impl Mapper {
         self.draft_for(&sources, reload).await
     }
 
-    /// Fails if the source table's key has changed. A table that other pipelines also write to
-    /// keeps its old key, under which all later events would be rejected.
+    /// Fails if the source table's key has changed. This is for a sink's table that other pipelines
+    /// also write to. Such a table cannot take the new key, and under its old key the sink would
+    /// reject all later events.
     fn require_same_key(&self, wanted: &WantedColumns) -> Result<(), String> {
         // `is_described` means that the columns come from a description of the source table.
         let follows = self.options.follows_key() && wanted.is_described();

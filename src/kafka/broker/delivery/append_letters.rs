@@ -176,7 +176,9 @@ impl Delivery {
         Ok(result)
     }
 
-    /// Fails if another leader, earlier or later, may have letters that this one lacks.
+    /// Fails if another replica may hold letters that this leader's search would miss. A newer
+    /// leader may have appended some. Or an electable replica that has not fetched in `epoch` may
+    /// still have an earlier leader's uncommitted letters, which would reappear if it were elected.
     async fn check_end_is_final(
         &self,
         partition: &Partition,

@@ -29,8 +29,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
-/// How long a client may need to write and read every key on the majority. The cluster has 10 s to
-/// react, a send may be stuck for 8 s, and an abandoned transaction may block readers.
+/// How long a client may need to write and read every key on the majority. This allows 10 s for the
+/// cluster to react to the isolation, and 8 s for a send to the isolated node to time out. The rest
+/// is for an abandoned transaction, which blocks readers until it is aborted.
 pub(crate) const REACH_MAJORITY_MAX: Duration = Duration::from_secs(40);
 
 /// Pause between two rounds of the probe.
@@ -107,8 +108,8 @@ impl PinnedClient {
             patience_ms: u64::from(u32::MAX),
             ..consumer_options()
         };
-        // The consumer gets its own client, so that the producer's errors do not refresh the
-        // consumer's metadata.
+        // The consumer gets its own client, because it has to find the majority by itself. With a
+        // shared client, the producer's errors would refresh the metadata for both.
         let consumer_cluster = world.connect(vec![address.clone()], "torture-minority").await?;
         let mut consumer = Consumer::new(consumer_cluster, options);
         let mut partitions: BTreeMap<String, Vec<i32>> = BTreeMap::new();

@@ -45,9 +45,9 @@ static COMPARED_SETTINGS: LazyLock<Vec<ComparedSetting>> = LazyLock::new(|| {
 });
 
 impl ComparedSetting {
-    /// Whether the majority of the nodes decides this setting. A removed node then does not count,
-    /// and each node keeps its own value while any node runs a release that does not publish the
-    /// setting.
+    /// Whether the majority of the nodes decides this setting. The value of a removed node is not
+    /// retained for such a setting. While any node runs a release that does not publish the
+    /// setting, no majority is computed, and each node uses its own value.
     fn is_decided_by_majority(&self) -> bool {
         matches!(self.safe_value_rule, SafeValueRule::Majority { .. })
     }

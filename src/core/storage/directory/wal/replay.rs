@@ -50,8 +50,9 @@ impl Plan<'_> {
     /// missing below it.
     pub(super) fn raise_flushed(&self, durable: DurableOffsets) -> DurableOffsets {
         match self.flushed {
-            // The offset is not raised if the recorded leader epoch is newer than that of the
-            // entries, because that shows that their records were truncated.
+            // If `durable-offsets` has a newer leader epoch than the entries, and yet a lower
+            // offset, the log was truncated after they were written. Raising the offset would make
+            // recovery report the truncated records as missing.
             Some((flushed, last_epoch))
                 if flushed > durable.flushed && last_epoch >= durable.last_epoch =>
             {
@@ -217,7 +218,9 @@ impl Wal {
         let Contents { files, mut entries_by_log, corruptions, has_invalid_bytes } =
             Contents::read(&*self.disk, &self.dir)?;
         if self.disk.exists(&self.dir).map_err(Error::io(&self.dir))? {
-            // A killed process may have released a file without making that durable.
+            // The previous process may have been killed after it removed or renamed a file of the
+            // write-ahead log, and before it synced the directory. A power cut could otherwise
+            // bring that file's old entries back.
             self.disk.sync_dir(&self.dir).map_err(Error::io(&self.dir))?;
         }
         if let Some(discards) = self.shared()?.discards().filter(|_| has_invalid_bytes) {

@@ -19,7 +19,8 @@ use purlin_base::protocol::messages::join_group::{JoinGroupRequest, JoinGroupRes
 use purlin_base::protocol::{ErrorCode, Str};
 
 /// Limits how often a group is stored for rejoining static members, because each record holds the
-/// whole group. The pause between two such writes is the members' size divided by this rate.
+/// whole group. Two such writes are at least `members_bytes / STATIC_REJOIN_BYTES_PER_MS`
+/// milliseconds apart, which is 64 ms for 1 MiB of members.
 const STATIC_REJOIN_BYTES_PER_MS: usize = 16 * 1024;
 /// How long a new member's JoinGroup may wait, in milliseconds. The client has no id for heartbeats
 /// yet, so only this limit detects that it is gone. A live client retries.
@@ -324,7 +325,9 @@ impl ClassicGroups<'_> {
             if can_skip_assignment {
                 joined.skip_assignment = group.is_leader(&id);
             } else if group.is_leader(&id) {
-                // This version lacks `skip_assignment`, so the member is not told that it leads.
+                // A leader would compute a new assignment, which a stable group does not hand out.
+                // This JoinGroup version lacks `skip_assignment`, so the response names the
+                // member's old id as the leader, and the member acts as a follower.
                 joined.leader = old_id;
                 joined.members = Vec::new();
             }

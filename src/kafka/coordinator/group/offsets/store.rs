@@ -291,7 +291,8 @@ impl Store {
         if block.is_empty() {
             self.offsets.remove(&block_key);
             self.bytes -= BLOCK_BYTES;
-            // The names are released one at a time, because the group and the topic may share one.
+            // A group may have the same name as its topic, and the key then holds two references to
+            // it. The first call drops one, so that the second can recognise the last reference.
             let BlockKey { group, topic, .. } = block_key;
             self.release_name(topic);
             self.release_name(group);
