@@ -3,8 +3,7 @@
 //!
 //! A caller first sends a *hello*, which names its node, its *incarnation* (one run of its process)
 //! and the connection's *class*: Raft, control, bulk (replication) or probe. A probe only asks
-//! which node this is. A connection that is meant for another node is *relayed*: this node passes
-//! its bytes on. A *member* is a node that has joined the cluster.
+//! which node this is.
 //!
 //! Invariants:
 //! - No call is read before the caller's hello and certificate have been checked.
@@ -131,8 +130,8 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Server<R, C, P> {
         }))
     }
 
-    /// Limits the port by its `descriptor_share`, a number of file descriptors. It accepts 1.5
-    /// times that many connections, of which at most half the share may be unidentified.
+    /// Limits the port by its `descriptor_share`, a number of file descriptors. With a share of
+    /// 100, it accepts 150 connections, of which at most 50 may be unidentified.
     pub fn with_descriptor_share(self, descriptor_share: usize) -> Self {
         self.0.counts.lock().descriptor_share = Some(descriptor_share);
         self
@@ -290,7 +289,8 @@ macro_rules! run {
 }
 
 impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
-    /// Relays a connection that is meant for another node, and runs the handshake on any other.
+    /// If the connection is meant for another node, relays it by passing its bytes on to that node.
+    /// Runs the handshake on any other connection.
     async fn relay_or_serve(
         self: Arc<Self>,
         mut socket: TcpStream,
@@ -518,7 +518,7 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
         }
     }
 
-    /// Registers a member in the table of live incarnations.
+    /// Registers a member, a node that has joined the cluster, in the table of live incarnations.
     async fn register_incarnation(
         &self,
         class: Class,

@@ -28,9 +28,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
 
-/// How long a process that is barred from starting responds to probes before it exits. Copies of
-/// other nodes that start at about the same time can then see it, which matters if their own
-/// originals are down.
+/// How long a process that is barred from starting responds to probes before it exits. If several
+/// nodes' directories were copied and start together, another copy can then see that this node runs
+/// twice. That copy thus detects the copying even if its own original is down.
 const BARRED_EXIT_DELAY: Duration = Duration::from_secs(2);
 
 /// How long a node waits for a response at its own advertised address, which it may be unable to reach.

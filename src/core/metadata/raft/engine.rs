@@ -77,12 +77,13 @@ fn config(options: &MetadataOptions) -> openraft::Config {
         enable_elect: false,
         enable_pre_vote: Some(false),
         enable_leader_restore: Some(false),
-        // A removed leader sends the commit first, and then transfers its leadership. Until the
-        // upgrade is finalised the transfer is not announced, and the others elect a leader as if
-        // this one had died.
+        // A removed leader sends the commit first, and then transfers its leadership. If the
+        // metadata version lacks `Feature::LeaderTransfer`, it does not announce the transfer, and
+        // the others elect a leader as if this one had died.
         removed_leader_step_down: StepDownPolicy::After(heartbeat_ms),
-        // Entries are written one at a time, because the `inspect` module relies on a leader that
-        // syncs each entry before it writes the next.
+        // Entries are written one at a time, so that a leader syncs each entry before it writes the
+        // next. If the `inspect` module finds an entry that this node wrote as the leader, it
+        // concludes that all earlier entries were durable.
         api_batch_capacity: Some(1),
         max_append_entries: Some(1),
         // Each entry is replicated as soon as it is appended. A queue of proposals would otherwise
@@ -210,9 +211,9 @@ impl Raft {
 
     /// Changes the voters, and keeps the previous ones as learners.
     ///
-    /// openraft would skip the joint membership if the old and new quorums intersect. A demoted
-    /// voter could then lack the commit of entries that it was needed for: see
-    /// `rules::OwnMembership`.
+    /// openraft would skip the joint membership if the old and new quorums intersect. But a demoted
+    /// voter may vote for a candidate whose log is shorter than its own, and that is safe only if
+    /// every change of voters is joint: see `rules::OwnMembership`.
     pub(crate) async fn change_voters(&self, goal: &BTreeSet<u64>) -> Result<(), String> {
         let mut current = Membership::clone(&self.membership());
         loop {

@@ -7,8 +7,7 @@
 //! The ELR holds the eligible leader replicas (KIP-966), which are outside the ISR but have every
 //! committed record. If the ISR has its minimum size without them, they are called *retained*.
 //! Commits wait for retained replicas until the controller *releases* them from the ELR, at the
-//! leader's request. A *tick* is the leader's periodic check. A `Mutant` is a deliberate bug that
-//! only tests switch on.
+//! leader's request.
 
 use super::catch_up::CatchUp;
 use super::{CommitRule, Effect, Leader, Role, State, retained, watermark};
@@ -93,7 +92,8 @@ impl Isr {
         self.counted_sets().iter().any(|set| set.is_some_and(|set| set.contains(&node)))
     }
 
-    /// The sets whose members a commit waits for: the decided ISR and the proposed one.
+    /// The sets whose members a commit waits for: the decided ISR and the proposed one. A `Mutant`
+    /// is a deliberate bug that only tests switch on.
     fn counted_sets(&self) -> [Option<&BTreeSet<NodeId>>; 2] {
         let proposed = self.proposed.as_ref();
         let proposed = proposed.filter(|_| !Mutant::HighWatermarkOverDecidedIsr.is_active());
@@ -156,8 +156,8 @@ pub(super) fn propose_removal_if_lost(
     }
 }
 
-/// Handles a tick: proposes an ISR without the followers that have not caught up for too long, and
-/// with those that have.
+/// Handles a tick, the leader's periodic check: proposes an ISR without the followers that have not
+/// caught up for too long, and with those that have.
 pub(super) fn tick(state: &mut State, now_ms: i64, effects: &mut Vec<Effect>) {
     tick_catch_ups(state, effects);
     let lag_ms_max = state.settings.lag_ms_max;
@@ -228,8 +228,10 @@ pub(super) fn refused(
         leader.isr.refused = true;
         watermark::advance(state, effects);
         if !was_release {
-            // A release is proposed at once if one is due. A stopping follower keeps fetching, and
-            // the refused proposals to add it to the ISR must not delay its release.
+            // If retained replicas hold up a commit, their release is proposed now. A retained
+            // follower that is still stopping keeps fetching, so the leader keeps proposing to add
+            // it to the ISR, and the controller refuses. Only one proposal can be pending, so these
+            // could otherwise delay the release, and with it the commit.
             retained::release_if_blocking(state, None, effects);
         }
     }

@@ -135,8 +135,10 @@ pub struct State {
     log: LogView,
     high_watermark: Offset,
     role: Role,
-    /// A range of offsets from old leader epochs. The high watermark may pass the whole range, but
-    /// may stop inside it only once the metadata has recorded that commit.
+    /// A range of offsets that are at least two leader epochs old. The high watermark may pass the
+    /// whole range, but may stop inside it only once the metadata has recorded that commit.
+    /// Otherwise a replica whose disk was rolled back to an epoch in between could seem to have the
+    /// newer log, although it lacks those records.
     barrier: Barrier,
     /// The range of the log that may hold uncommitted transaction markers.
     markers: Markers,

@@ -28,7 +28,8 @@ const COMMIT_WAIT_MS: i32 = 3_000;
 const RESPONSE_WAIT: Duration = Duration::from_secs(6);
 
 /// Extra time in the estimate of when a leader will have room for another idempotency key. A leader
-/// expires keys only once a second, and may lower its limit on their number at the same time.
+/// expires keys only once a second, and also recomputes its limit on their number then. If that
+/// limit falls, more than the oldest key must expire first.
 const KEY_EXPIRY_SLACK: Duration = Duration::from_secs(2);
 
 /// The first wait between two attempts.

@@ -1,8 +1,7 @@
 //! Copies records from a mirror's source cluster, for the partitions that this node leads.
 //!
 //! A slot is the state of copying one partition, and a checkpoint is its progress as stored in the
-//! metadata. To copy a partition afresh is to discard its log and start again. A fetcher fetches
-//! from one of the source's brokers, and a topic's link is its mirroring state in the metadata.
+//! metadata. To copy a partition afresh is to discard its log and start again.
 
 use super::compare::{self, Difference};
 use super::fetcher::{self, FetcherContext};
@@ -37,7 +36,7 @@ const TICK: Duration = Duration::from_millis(100);
 struct Copier {
     /// The slots and the settings, which the copier shares with its fetchers.
     shared: FetcherContext,
-    /// The source's brokers that have a fetcher.
+    /// The source's brokers that have a fetcher, a task that fetches from that one broker.
     brokers_with_fetcher: RefCell<BTreeSet<NodeId>>,
 }
 
@@ -82,7 +81,8 @@ impl Copier {
             if slots_applied_count != Some(image.applied_count()) || tick % 50 == 0 {
                 slots_applied_count = self.update_slots(&image).then_some(image.applied_count());
             }
-            // Each fetcher counts double, because its response is in memory twice.
+            // Each fetcher needs memory for `2 * fetch_bytes`: for the source's response, and for
+            // the batches that are copied out of it to be appended.
             let fetchers = 2
                 * (image.state().mirrors().all().count()
                     * self.brokers_with_fetcher.borrow().len())
@@ -99,7 +99,8 @@ impl Copier {
         }
     }
 
-    /// Gives each partition that this node leads a slot. Returns whether all have one.
+    /// Gives each partition that this node leads a slot, which starts from the topic's link: its
+    /// mirroring state in the metadata. Returns whether all have one.
     fn update_slots(&self, image: &Image) -> bool {
         let task = &self.shared.task;
         let host = &self.shared.task.node.host;

@@ -52,8 +52,9 @@ impl Parser {
     /// The full names that `text` uses, but does not define.
     pub(super) fn undefined(text: &str) -> Vec<String> {
         let mut parser = Parser { undefined: Some(BTreeSet::new()), ..Parser::default() };
-        // Names that precede a parse error are returned too. Otherwise the caller would report the
-        // first of them as unknown, instead of that error.
+        // Names that precede a parse error are returned too. `purlin schema register` adds
+        // references for the returned names. Without those references, the registry would fail at
+        // the first such name with "unknown type", and the user would not see the real error.
         let _ = parser.add(text, false);
         let names = parser.undefined.unwrap_or_default();
         names.into_iter().filter(|name| !parser.names.contains_key(name)).collect()

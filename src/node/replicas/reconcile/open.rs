@@ -265,7 +265,8 @@ impl<F: Fetchers> Reconciler<F> {
     ) {
         let name = TopicPartition::new(topic.name.clone(), index);
         // The partition is added to `failed()` before the attempt, so that it is retried even after
-        // a panic. A second attempt keeps the checkpoints of the first.
+        // a panic. If an earlier attempt has left an entry there, its checkpoint row is used
+        // instead of the argument.
         let unopened = UnopenedPartition { name: name.clone(), checkpoint_row, has_failed: false };
         let checkpoint_row = self
             .failed()
@@ -275,8 +276,8 @@ impl<F: Fetchers> Reconciler<F> {
         match self.try_open(image, topic, &name, checkpoint_row, open_time) {
             Ok(partition) => {
                 self.failed().remove(&PartitionId::new(topic.id, index));
-                // A partition of the same name with an older topic id has already been removed from
-                // the table.
+                // A deleted topic's partition normally leaves the table when the deletion is
+                // applied. If one of the same name is still there, it is replaced and retired.
                 let replaced = self.table.insert(partition);
                 if let Some(old) = replaced {
                     old.retire();

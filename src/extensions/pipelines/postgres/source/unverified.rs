@@ -19,7 +19,8 @@ use serde::{Deserialize, Serialize};
 /// The most former partitions of a table that are recognised if they are attached again.
 const DETACHED_PARTITIONS_MAX: usize = 1_024;
 /// The most writing transactions that are remembered for all new partitions of a table together.
-/// The rows of further ones stay unverified.
+/// Each partition keeps its oldest writers, so a row of a later transaction cannot be shown to have
+/// been published.
 const TABLE_WRITERS_MAX: usize = 16_384;
 
 /// A partition that has a new file.
@@ -92,7 +93,8 @@ pub(super) struct UnverifiedPartitions {
     open: PartitionChanges,
     /// The changes that need no verification once the copy in progress ends.
     copying: PartitionChanges,
-    /// Whether an abandoned copy may have sent some rows of the partitions in `copying`.
+    /// Whether an abandoned copy may have sent some rows of the partitions in `copying`. The copy
+    /// in progress then gives their unpublished rows a null `was_sent` field, instead of false.
     is_second_copy: bool,
     /// The writers of new partitions. That includes partitions that the stream has named, but no
     /// reading has shown yet.
