@@ -304,9 +304,10 @@ impl FetchResponse {
     /// [`Error::Malformed`] when there are fewer bytes than the partitions say.
     pub fn into_partitions(self) -> Result<Vec<(FetchedPartition, Bytes)>, Error> {
         let frame_bytes: usize = self.records.iter().map(Bytes::len).sum();
-        // If one partition's records may be too large for the cache of recent batches, the smaller
-        // partitions are copied out. Their cached slices would otherwise keep the whole frame in
-        // memory.
+        // The follower keeps these bytes in its cache of recent batches, where a slice keeps its
+        // whole frame in memory. If one partition's records may be too large for that cache, every
+        // partition with at most half of `frame_bytes` is copied out, so that the frame can be
+        // freed.
         let mut fetched = self.partitions.iter().flat_map(|partition| &partition.outcome);
         let has_large = fetched.any(|partition| partition.record_bytes > CACHED_RECORD_BYTES_MAX);
         let mut pieces = Pieces { rest: self.records.into_iter(), current: Bytes::new() };

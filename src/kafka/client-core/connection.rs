@@ -212,8 +212,8 @@ impl Connection {
         }))
     }
 
-    /// Asks for the served versions: first with the newest version of the request, then with the
-    /// one that the broker names, and finally with the oldest (KIP-511).
+    /// Asks for the served versions: first with version `FIRST_API_VERSIONS` of the request, then
+    /// with the one that the broker names, and finally with the oldest (KIP-511).
     async fn negotiate(&self) -> Result<(), Error> {
         let mut version = FIRST_API_VERSIONS;
         loop {
@@ -685,7 +685,7 @@ async fn write_requests(
     let is_pipe = matches!(write, WriteHalf::Pipe(_));
     let capacity = if is_pipe { PIPE_BUFFER_BYTES } else { CLIENT_WRITE_BUFFER_BYTES };
     let mut write = BufWriter::with_capacity(capacity, write);
-    // Each entry holds a permit, which bounds this list.
+    // The list cannot outgrow `CLIENT_IN_FLIGHT_MAX`, because each entry holds an in-flight permit.
     let mut unflushed: Vec<WriteNotifier> = Vec::new();
     loop {
         let outgoing = tokio::select! {

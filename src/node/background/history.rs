@@ -111,9 +111,10 @@ pub(crate) fn retain<P>(
         else {
             continue;
         };
-        // A topic that is being restored is skipped. Its log may already have retention settings
-        // from a later image, and this image may lack their pauses. A pause is a period that does
-        // not count towards a record's age.
+        // A topic that is being restored is skipped. The time that its records spent in the backup
+        // is a pause, which does not count towards their age. The log may already have the
+        // retention settings of a later image while `image` still lacks the pauses, and retention
+        // would then delete the restored records too early.
         if image.running_restore(&topic.name).is_some() {
             continue;
         }
@@ -181,7 +182,8 @@ pub(crate) fn horizons(table: &Table, image: &Image) -> Vec<AdvanceBounds> {
 }
 
 /// Which tombstones and markers the next round of compaction may drop. While a replica is out of
-/// sync, none are dropped, so that the replica can return without copying the log afresh.
+/// sync, none are dropped. That replica could otherwise miss one, and would have to copy the whole
+/// log again when it returns.
 pub(crate) fn expiry(image: &Image, partition: &Partition) -> Expiry {
     let partition_state = image.partition(partition.topic_partition());
     if partition_state

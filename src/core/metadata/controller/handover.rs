@@ -1,5 +1,5 @@
 //! Drains partition leaders before a planned leader change, so that no `acks=1` record is lost. A
-//! leader *drains* by pausing writes (it *seals* its log) until its successor has caught up. A
+//! leader *drains* by sealing its log, which pauses writes, until its successor has caught up. A
 //! *transfer* is the change of one partition's leader. One proposal can cause many transfers, and a
 //! *handover* drains all of their leaders. [`Preparation`] decides which leaders to ask, and this
 //! module makes the calls.
@@ -217,8 +217,9 @@ impl Handovers {
         responses
     }
 
-    /// Tells the running nodes that this one stops on purpose, since the metadata will show the
-    /// stop as a crash.
+    /// Tells the running nodes that this one stops on purpose. That is needed if no controller has
+    /// confirmed the stop, because the metadata then shows it as a crash. Leaders would go on
+    /// acknowledging records that this node lacks, although it may be elected after its clean stop.
     async fn announce_stop(&self) {
         let image = self.publisher.image();
         let Some(local_broker) = image.broker(self.node_id) else { return };
@@ -239,7 +240,8 @@ impl Handovers {
         spawn::blocking("stop of a peer", note).await;
     }
 
-    /// The shared count of metadata entries that the replicas of `node` are known to reflect.
+    /// The number of metadata entries that `node` is known to have applied to its replicas. All
+    /// callers share one counter for each node.
     pub(crate) fn reconciled_count_of(&self, node: NodeId) -> Arc<Mutex<u64>> {
         let mut counts = self.reconciled.lock();
         Arc::clone(counts.entry(node).or_default())

@@ -116,7 +116,8 @@ fn create_one(
         return Err(Refusal::new(RefusalKind::InvalidRequest, "the topic id is not a new one"));
     }
     replica_counts.add(state, &new.name, &partitions)?;
-    // Leader epochs start above those of a deleted topic with the same name.
+    // Leader epochs start above those of a deleted topic with the same name. Clients remember
+    // epochs by topic name, and would ignore metadata with a lower one.
     let first_epoch = state.first_epochs.of(name.as_str());
     let topic = Topic {
         name: name.clone(),
@@ -303,7 +304,8 @@ pub(super) fn delete(
         command.topics.into_iter().map(|selector| delete_one(state, selector, delta)).collect();
     let ids: Vec<_> =
         results.iter().filter(|result| result.outcome.is_ok()).map(|result| result.id).collect();
-    // The ids are remembered for nodes that miss the deletion.
+    // The ids are remembered, so that a node that misses the deletion can later tell it from a
+    // rollback of the metadata to before the topic's creation.
     super::deletions::note(state, &ids);
     results
 }

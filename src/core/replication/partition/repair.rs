@@ -4,8 +4,9 @@
 //! fetches them again from the leader.
 //!
 //! Two replicas exchange a range only while both are known to be prefixes of the same leader's log,
-//! so a repair never mixes two histories. Both must have learned that in the same leader epoch.
-//! Everything here is synchronous and may wait for the disk.
+//! so a repair never mixes two histories. Each must have matched its log against the leader's in
+//! the leader epoch that the request names. Everything here is synchronous and may wait for the
+//! disk.
 
 use super::corruption::splits_records;
 use super::{Error, Partition};
@@ -240,9 +241,10 @@ impl Repair<'_> {
 
     /// Fetches a range, or begins a refetch if the range may end inside a batch of the leader.
     ///
-    /// A follower's hole can hide a divergent epoch, so only an intact batch after the hole proves
-    /// that the hole ends on one of the leader's batch boundaries. A peer that runs release 0.1.4
-    /// reports a range that ends inside a batch as empty.
+    /// A follower's corrupt batches may be from an epoch that the leader's log does not have, so
+    /// the leader's batches may end at other offsets. Only an intact batch after the hole proves
+    /// that the hole ends where one of them does. An empty response proves nothing, because a peer
+    /// that runs release 0.1.4 also sends one for a range that ends inside a batch.
     fn fetch_unless_split(
         &self,
         request: &RangeRequest,

@@ -1,12 +1,7 @@
 //! The requests of `purlin mirror`, and their replies. They travel as JSON in DescribeCluster.
 //!
 //! A mirror copies topics from a source cluster. A cut-over ends the copying and makes the topics
-//! writable: a promotion is a planned one, and a failover an unplanned one. A partition's fork is
-//! the offset at which its copy ended. To fence the source is to make it refuse writes. A failback
-//! makes the old source a copy of this cluster. The two clusters are also called sites.
-//!
-//! An item is one thing to copy, such as a topic or an ACL. An item that is left out or lags is a
-//! gap, and a waiver lets a cut-over go ahead despite it.
+//! writable: a promotion is a planned one, and a failover an unplanned one.
 
 pub(crate) mod items;
 
@@ -26,11 +21,12 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The name of the gap that is reported while the mirror is paused or cannot reach its source.
+/// The name of the gap that is reported while the mirror is paused or cannot reach its source. A
+/// gap is an item (a thing to copy, such as a topic or an ACL) that is left out or lags.
 pub const SOURCE_ITEM: &str = "source";
 
-/// A placeholder in a failback's refusal. It stands for the flag with the old source's address,
-/// which only the command line knows.
+/// A placeholder in the refusal of a failback, which makes the old source a mirror of this cluster.
+/// It stands for the flag with the old source's address, which only the command line knows.
 pub const OLD_SOURCE_FLAG: &str = "-b OLD_SOURCE";
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -75,7 +71,8 @@ pub enum Command {
     VerifyRecords(i32, Vec<String>),
     /// Replies with a [`Readiness`]. The stored waivers apply in addition to those of the scope.
     Readiness(Scope),
-    /// Adds and removes the mirror's stored waivers.
+    /// Adds and removes the mirror's stored waivers. A waiver lets a cut-over go ahead although an
+    /// item, such as a topic or an ACL, is left out or lags.
     Waive {
         add: Vec<String>,
         remove: Vec<String>,
@@ -84,8 +81,8 @@ pub enum Command {
     Promote(Vec<String>),
     /// Fails over the topics that match these patterns.
     Failover(Vec<String>),
-    /// A failover with an explicit choice of whether to fence the source. The choice also applies
-    /// to matching topics that have already failed over.
+    /// A failover with an explicit choice of whether to fence the source, which makes it refuse
+    /// writes. The choice also applies to matching topics that have already failed over.
     FailoverWith {
         patterns: Vec<String>,
         fences_source: bool,
@@ -98,15 +95,16 @@ pub enum Command {
         topics: Vec<TopicId>,
         to: Option<String>,
     },
-    /// Makes a former source truncate the moved topics at their forks, and mirror them back.
-    /// Replies with the partitions that keep no records, and are copied again from the start.
+    /// Makes a former source truncate the moved topics at their forks (the offsets at which the
+    /// copying ended), and mirror them back. Replies with the partitions that keep no records, and
+    /// are copied again from the start.
     Failback {
         settings: Settings,
         /// The id that the cluster to mirror from must have.
         cluster: String,
         forks: Vec<(TopicId, Vec<Offset>)>,
-        /// By topic and partition, the offset from which readers may see other records at the two
-        /// sites.
+        /// By topic and partition, the offset from which readers may see different records in the
+        /// two clusters.
         #[serde(default)]
         starts: super::site::TopicOffsets,
         dry_run: bool,
@@ -180,7 +178,7 @@ pub struct Description {
     pub readiness: Option<Readiness>,
     #[serde(default)]
     pub waivers: Vec<String>,
-    /// The gaps at the time of a failover.
+    /// The items that were left out or lagged at the time of a failover.
     #[serde(default)]
     pub failover_gaps: Vec<Item>,
 }
@@ -227,6 +225,7 @@ pub struct PartitionRow {
     pub lag: Lag,
     /// Whether the copy has reached the source's end at least once.
     pub has_caught_up: bool,
+    /// The offset at which the copying ended, once it has.
     pub fork: Option<Offset>,
     /// The first offsets of the transactions that the cut-over aborted.
     pub aborted: Vec<Offset>,

@@ -3,8 +3,8 @@
 //!
 //! A node asks its peers about the nodes that it cannot reach. In its response, the peer *offers*
 //! to relay traffic to those that it can reach. It offers only nodes that have just responded to
-//! it, so routes to a dead node vanish, instead of growing longer as nodes relay for each other. A
-//! *tick* is one ping interval, and a *pong* is the response to a ping. A link is the direct
+//! it. Otherwise the survivors of a dead node would keep offering each other ever longer routes to
+//! it. A *tick* is one ping interval, and a *pong* is the response to a ping. A link is the direct
 //! connection between two nodes.
 
 use crate::limits::links::{BROKEN_PINGS, SUSPECT_PINGS, UNREACHABLE_PINGS};

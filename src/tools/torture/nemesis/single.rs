@@ -166,8 +166,9 @@ impl SingleFaults {
             }
             FaultKind::Corrupt => {
                 testbed.test_cluster.kill(nodes).await?;
-                // The files stay intact unless every partition has an in-sync replica on another
-                // node. A replica may have fallen behind just before the kill.
+                // The files are corrupted only if every partition has an in-sync replica on another
+                // node. `begin` has waited for that, but a replica may have fallen behind just
+                // before the kill.
                 if !testbed.has_isr_outside(nodes).await {
                     return Ok(Some(FaultKind::Kill));
                 }

@@ -2,10 +2,10 @@
 //!
 //! A write is late if the network has delayed it behind later requests of its producer, so that it
 //! could join the wrong transaction. Writes on a connection older than the producer's newest are
-//! rejected. Where that cannot be known, the write is refused until the client repeats it. This
-//! *challenge* works because a client repeats a write only on a connection that it still uses. A
-//! `Moment` is a point in this process's order of events, and a connection is identified by the
-//! moment at which it was accepted.
+//! rejected. If the producer may have used a newer connection that this leader has not seen, the
+//! write is refused until the client repeats it. This *challenge* works because a client repeats a
+//! write only on a connection that it still uses. A `Moment` is a point in this process's order of
+//! events, and a connection is identified by the moment at which it was accepted.
 
 use super::{LateRequest, Moment, NewestConnection, RetryChallenge, Sender};
 use purlin_base::types::mutant::Mutant;
@@ -91,15 +91,17 @@ impl TxnWriters {
         let Write { sender: Sender { opened, confirmed }, sequence } = write;
         let follows_abort = matches!(last_transaction, LastTransaction::Aborted { .. });
         // This leader cannot know which connections the producer used under earlier leaders.
-        // Sequence numbers make up for that by rejecting a duplicate of a batch, but they protect
-        // neither a write after an abort nor an offset commit.
+        // Usually that does no harm, because the log rejects a late batch by its sequence number.
+        // But sequences may restart after an abort, and an offset commit has none, so these two
+        // kinds of write are challenged if their connection is older than this leadership.
         let may_have_missed =
             follows_abort || (sequence.is_none() && last_transaction != LastTransaction::Nothing);
         let before = if may_have_missed { self.since } else { Moment::default() };
         let writer = self.get_or_insert_writer(producer, RetryChallenge::before(before), now_ms);
         writer.newest.check(opened)?;
-        // A late offset commit could not be recognised afterwards, so the first one after an abort
-        // has to be repeated.
+        // The first offset commit after an abort may be a late one of the aborted transaction. It
+        // has no sequence by which the check below could reliably expose it later, so the client
+        // has to repeat it if its connection is older than the abort.
         if let (Some(aborted_at), None) = (writer.aborted_at.take(), sequence) {
             writer.challenge = RetryChallenge::before(aborted_at);
         }

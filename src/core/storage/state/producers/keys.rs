@@ -5,9 +5,9 @@
 //! Keys are many and short-lived, so their table, lifetime and memory limit are separate from those
 //! of real producers.
 //!
-//! Invariant: keys leave in the order of the log, and a leader refuses a key rather than forget one
-//! early. A leader thus never has more than the newest `KEYS_PER_LOG_MAX` keys, and a follower that
-//! keeps that many has all of the leader's.
+//! Invariant: keys are forgotten in the order of the log, and a leader whose table is full refuses
+//! a new key rather than forget an old one early. A leader thus never has more than the newest
+//! `KEYS_PER_LOG_MAX` keys, and a follower that keeps that many has all of the leader's.
 
 use super::key_index::{KeyIndex, KeyIndexLink};
 use super::key_queue::{Entry, KeyQueue};
@@ -18,7 +18,8 @@ use purlin_base::types::idempotency::{CLOCK_SLACK_MS, KEY_PRODUCER_MIN, KEY_SEQU
 use purlin_base::types::{PartitionIndex, ProducerEpoch, ProducerId, TimestampMs};
 use std::sync::Arc;
 
-/// The most keys of one log, which bounds the time and size of a snapshot.
+/// The most keys of one log. This bounds the size of a producer snapshot file, which stores them,
+/// and the time to write it.
 const KEYS_PER_LOG_MAX: usize = 250_000;
 
 /// Why a leader does not accept a batch with an idempotency key.

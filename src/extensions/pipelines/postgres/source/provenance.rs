@@ -7,8 +7,7 @@
 //! and its rows were in the replication stream. But a row that was written within a savepoint has
 //! that savepoint's own id, which the stream does not report. A row that cannot be assigned to
 //! either case is *doubtful*, or *suspect*. A partition's *writers* are the transactions that may
-//! have written to it, according to the stream. A `Salt` goes into the digests by which a row is
-//! recognised.
+//! have written to it, according to the stream.
 
 use super::digest::Salt;
 use super::unverified::{Detachment, PartitionChanges, UnverifiedPartitions};
@@ -79,8 +78,8 @@ impl Provenance {
 
 /// Identifies the transaction and commands in which `SET LOGGED` may have rewritten a partition.
 /// The WAL lacks that partition's changes from the time when it was unlogged. `SET LOGGED` writes
-/// all rows anew, in the command that updates the partition's row in `pg_class`. That tells it from
-/// a `TRUNCATE`, after which rows come in later commands.
+/// all rows anew, in the command that updates the partition's row in `pg_class`. A `TRUNCATE`
+/// updates that row too, but the rows that are inserted after it have later command numbers.
 pub(super) struct SetLoggedTrace {
     partition: u32,
     /// The id of the transaction that may have rewritten the partition.
@@ -263,16 +262,19 @@ impl Attachment {
                 )
             }
         });
-        // The successor is a transaction that must have begun after the first writer had ended.
+        // `successor` is a transaction that is taken to have begun after the first writer had
+        // ended. Rows that are not older than it were written after the attachment, so they were
+        // streamed even if they have a savepoint's id.
         rows.extend(writers.successor().map(|xid| format!("NOT ({})", older_than(xid))));
         rows
     }
 }
 
 /// Returns a condition that selects the streamed rows, provided that the partition was empty before
-/// the stream's first row for it. That is the case if this row is in the file's first slot, `ctid =
-/// '(0,1)'`. `VACUUM` could free that slot for reuse, but only after the transactions that overlap
-/// the partition's loading have ended.
+/// the stream's first row for it. That is the case if this row, which the condition recognises by
+/// its digest under `salt`, is in the file's first slot (`ctid` is `(0,1)`). `VACUUM` could free
+/// that slot for reuse, but only after the transactions that overlap the partition's loading have
+/// ended.
 fn rows_if_it_was_empty(table: &Table, salt: &Salt, writers: &PartitionWriters) -> Option<String> {
     Some(format!(
         "NOT ({}) AND EXISTS (SELECT FROM {} WHERE tableoid = {} AND ctid = '(0,1)' AND {})",

@@ -256,8 +256,8 @@ impl<'a> NumberRules<'a> {
         }
     }
 
-    /// As [`Self::order`], where the program asks for a string on one side. Two texts are then
-    /// compared as text, even if both are numeric cells.
+    /// As [`Self::order`], where one operand is written as a string, such as a literal or a call of
+    /// `tostring`. Two texts are then compared as text, even if both are numeric cells.
     pub(super) fn order_text(self, left: &Val, right: &Val) -> Result<Ordering, Error> {
         let (Val::TStr(first), Val::TStr(other)) = (left, right) else {
             return self.order(left, right);
@@ -310,7 +310,8 @@ impl<'a> NumberRules<'a> {
         let uses_jq_operator = match (self.operand(&left), operator, self.operand(&right)) {
             (Other, ..) | (.., Other) => return operator.run(left, right),
             (Text(first), Math::Add, Text(other)) => {
-                // Pipelines join ids into keys, so two cells without a fraction are joined as text.
+                // Two cells without a fraction are joined as text ("12" + "34" is "1234"), because
+                // users' programs build record keys from ids in that way.
                 let is_sum = self.is_numeric_cell(first)
                     && self.is_numeric_cell(other)
                     && (first.contains(&b'.') || other.contains(&b'.'));
@@ -367,13 +368,14 @@ impl<'a> NumberRules<'a> {
         if matches!(container, Val::Arr(_)) { self.declared_as_number(key) } else { key }
     }
 
-    /// Whether text can only be a string of the program, such as the padding that a function
-    /// repeats.
+    /// Whether `text` is a string literal of the program, and no field of the record has that
+    /// value. `*` then repeats it, as for padding with `"0"`, instead of multiplying it as a
+    /// number.
     fn is_program_literal(self, text: &[u8], value: &Val) -> bool {
         self.names.has_string(text) && self.names.path_of(value, &self.subject.record).is_none()
     }
 
-    /// As [`Self::calculate`], where the program asks for a string on one side. That means joining,
+    /// As [`Self::calculate`], where one operand is written as a string. That means joining,
     /// splitting or repeating, as in `"0" * 3 + .id`.
     pub(super) fn calculate_text(self, left: Val, operator: Math, right: Val) -> ValR {
         let has_plain = matches!((&left, &right), (Val::Num(_), _) | (_, Val::Num(_)));

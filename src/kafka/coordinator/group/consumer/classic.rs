@@ -197,8 +197,10 @@ impl ConsumerGroups<'_> {
         let is_other_type =
             request.protocol_type.as_ref().is_some_and(|protocol_type| *protocol_type != CONSUMER);
         let protocol = classic.protocols.iter().find(is_requested).filter(|_| !is_other_type);
-        // For a member that came from a classic group, only one of its protocols may be stored. So
-        // if its epoch is behind the group's, a mismatch tells it to rejoin instead of failing it.
+        // A classic group's record keeps only the selected protocol of each member. If the group
+        // was loaded from that record and then converted, the member may name a protocol that is
+        // not stored. So a member whose epoch is behind the group's is told to rejoin instead of
+        // failed.
         let is_behind = group_epoch > member.epoch();
         let mismatch_error = match is_behind {
             true => ErrorCode::RebalanceInProgress,
