@@ -17,7 +17,8 @@ pub enum Query {
     /// Lists the topic's pinned partitions.
     Pins { topic: String },
     /// Lists the topic's partitions with a soft pin. Such a pin stops rebalancing, but no other
-    /// automatic move. An older cluster refuses this query.
+    /// automatic move, such as the rebuilding of a dead node's replicas. An older cluster refuses
+    /// this query.
     SoftPins { topic: String },
 }
 
@@ -104,7 +105,7 @@ pub struct Status {
     pub automatic: bool,
     /// Whether a rebalance will start when the next node joins.
     pub auto_enabled: bool,
-    /// The catch-up rate of this rebalance, in bytes per second and node.
+    /// The limit on this rebalance's copying of replicas, in bytes per second and node.
     pub throttle: Option<u64>,
     pub done: Work,
     /// The work that is not done yet, which includes `moving`.

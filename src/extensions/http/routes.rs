@@ -18,8 +18,9 @@ enum ResponseKind {
     /// The handler reserves the memory with [`crate::Memory`], before it reads or writes the
     /// records.
     Records,
-    /// The response grows with the cluster. The handler takes no body and changes nothing, so it
-    /// may run twice.
+    /// The response grows with the cluster. If there is no memory for it, it is dropped, and the
+    /// handler runs again once memory is reserved. The handler must therefore take no body and
+    /// change nothing.
     Listing,
     /// The request, or the consumer instance that it names, limits the response's size. Its memory
     /// is charged once it is built.
@@ -112,7 +113,8 @@ fn openapi(call: Call) -> impl Future<Output = Result<Response, Error>> {
     std::future::ready(call.params(&[]).map(|_| json(include_str!("openapi.json"))))
 }
 
-/// The name under which a caller's listings and response memory are counted against its share.
+/// The name under which a caller is counted when the permits for listings and the memory for
+/// responses are shared among callers.
 fn memory_owner(caller: &Caller) -> String {
     purlin_http_server::owner(caller.principal().name(), caller.address())
 }

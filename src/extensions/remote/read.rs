@@ -4,9 +4,9 @@
 //! partition's *manifest* lists its blocks, directly or through index *pages*. A read of something
 //! that is not cached returns a `Miss`.
 //!
-//! Read-ahead for a partition is limited to what its readers consumed in the last seconds, plus a
-//! small budget that all partitions share. If a whole block exceeds that limit, only a slice of it
-//! is downloaded.
+//! A partition may download as many bytes ahead as its readers were served in the last second or
+//! two (`recent_bytes`). Beyond that, it draws on `SHARED_READ_AHEAD_BYTES_MAX`, which all
+//! partitions share. If a whole block fits into neither, only a slice of it is downloaded.
 
 use super::block::Block;
 use super::cache::{Cache, Key, PendingDownload};
@@ -38,7 +38,9 @@ const DECODED_PAGE_FACTOR: u64 = 3;
 #[derive(Debug)]
 pub(super) struct CachedBlock {
     pub(super) block: Block,
-    /// How many blocks are read ahead after this one. The number grows during a sequential read.
+    /// How many blocks are read ahead after this one. A block that is itself read ahead gets four
+    /// times the number of the block that caused that, so a sequential read goes from 1 to 4 to
+    /// `READ_AHEAD_BLOCKS_MAX`.
     read_ahead_blocks: usize,
     /// Where the next slice begins. `None` for a whole block, and for a slice that could not be
     /// verified and is therefore empty.

@@ -275,7 +275,8 @@ impl<'a> CellConverter<'a> {
         }
         let moment = match (self.format.moment(text), kind) {
             (Some(moment), _) => moment,
-            // Only integers of 13, 16 or 19 digits count as times since 1970. Others may be a
+            // Only integers of 13, 16 or 19 digits count as times since 1970, because a present-day
+            // time has that length in milliseconds, microseconds or nanoseconds. Others may be a
             // spreadsheet's day numbers, or dates such as 20260301.
             _ if kind != Kind::Date
                 && [13, 16, 19].contains(&text.len())

@@ -182,8 +182,10 @@ impl Rules {
     }
 
     /// Carries the users' accounts over from `earlier`, after these rules were loaded from a
-    /// snapshot to replace it. A snapshot does not tell a new password from a new user of the same
-    /// name. So a user keeps its account only if one of its credentials is unchanged.
+    /// metadata snapshot to replace it. An *account* lasts from a user's creation to its deletion,
+    /// and sessions that logged in with a password end with it. A snapshot does not tell a new
+    /// password from a new user of the same name. So a user keeps its account only if one of its
+    /// credentials is unchanged.
     pub fn carry_over_accounts(&mut self, earlier: &Self) {
         let mut accounts = earlier.accounts.clone();
         for (user, _, _) in earlier.credentials() {

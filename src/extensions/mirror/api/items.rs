@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// The most items that a reply lists. Equal items are only counted.
+/// The most items that a reply lists. Items in the state `Equal` are never listed, only counted.
 const ITEMS_MAX: usize = 1_000;
 
 /// The lag from which a topic counts as behind.
@@ -30,7 +30,8 @@ const GAPS_IN_MESSAGE_MAX: usize = 10;
 pub const GAP_SEPARATOR: &str = " | ";
 
 /// The item for the authorizer setting. `Readiness::without_values` hides every other setting's
-/// value, but whoever may list ACLs can already tell whether there is an authorizer.
+/// value. It shows this one, because whoever may list ACLs can already tell whether there is an
+/// authorizer.
 pub(crate) const AUTHORIZER_ITEM: &str = "setting:authorizer.class.name";
 
 /// The values of `KIND` in an item's name. A `membership` is that of a user in an access group, and

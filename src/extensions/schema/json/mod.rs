@@ -23,8 +23,9 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The most subschemas that the validator's stack may hold. The stack grows to the payload's depth
-/// times the longest chain of subschemas that apply to one value, as through `$ref` or `allOf`.
+/// The most subschemas that the validator's stack may hold. Each level of the payload can add a
+/// chain of subschemas that apply to one value, as through `$ref` or `allOf`. So if a schema's
+/// longest chain has 10, its payloads may be nested at most 500 / 10 = 50 deep.
 const SUBSCHEMA_STACK_MAX: usize = 500;
 /// The most steps spent on explaining why a payload is invalid. Beyond that, the payload is refused
 /// without a cause.
@@ -241,8 +242,8 @@ impl JsonSchema {
         else {
             return Ok(());
         };
-        // The parsed value is dropped before the text is parsed again below, because the memory
-        // budget covers only one copy.
+        // The parsed value is dropped before the text is parsed again below, because `reserve_tree`
+        // has reserved memory for only one parsed tree.
         drop(value);
         Err(match document::parse(text) {
             Ok(root) => root.locate(follow_pointer(&root, path.as_str()).at, mismatch),

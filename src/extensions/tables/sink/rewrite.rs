@@ -48,9 +48,9 @@ pub(super) async fn table(
         summary.examined += batch.len() as u64;
         (request.progress)(&summary);
     }
-    // A file's name says which pipeline's rows it has, and new files get this pipeline's names. So
-    // only the files that this pipeline wrote are rewritten. `label` returns `None` for any other
-    // file.
+    // Only the files that this pipeline wrote are rewritten. A file's name says which pipeline its
+    // rows came from, and a new file is named after this pipeline, so another pipeline's rows would
+    // then pass for this one's. `label` returns `None` for any other file.
     let inventory = FileInventory::of(&table);
     let items = inventory.data.iter().filter(|item| outdated.contains(&item.file.path));
     let items =
@@ -160,7 +160,7 @@ pub(super) async fn folder(
     request: Rewrite<'_>,
 ) -> Result<Rewritten, Error> {
     // Files in a `data` directory are skipped. They may belong to an Iceberg table below the
-    // folder, and must keep the sizes that its manifests record.
+    // folder. Its manifests record each file's size, which a rewrite in place would change.
     let is_data = |file: &str| file.ends_with(".parquet") && !file[url.len()..].contains("/data/");
     let urls = store.list(url, &is_data).await?;
     if urls.is_empty() {

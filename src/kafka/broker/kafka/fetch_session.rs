@@ -31,7 +31,8 @@ use purlin_security::access::Principal;
 const FETCH_SESSIONS_MAX: usize = 1_000;
 /// Partitions over all remembered fetch sessions of a node.
 const FETCH_SESSION_PARTITIONS_MAX: usize = 1_000_000;
-/// Milliseconds without use after which a fetch session may be evicted for another.
+/// Milliseconds without use after which a fetch session may be evicted for any new one. A session
+/// that is in use may be evicted at this age too, for one with at least as many partitions.
 const FETCH_SESSION_IDLE_MS: u64 = 120_000;
 
 /// The id that means "no session".
@@ -462,8 +463,9 @@ impl Inner {
         Ok(FetchPlan { wanted: Vec::new(), partition_count: after, watch, kind })
     }
 
-    /// Evicts a session to free capacity for one of `size` partitions: an idle one, or else an old
-    /// one that is no larger. Returns whether it found one.
+    /// Evicts a session to free capacity for one of `size` partitions: one that was not used for
+    /// `FETCH_SESSION_IDLE_MS`, or else the smallest one that was created longer ago than that, if
+    /// it has at most `size` partitions. Returns whether it found one.
     fn evict_to_fit(&mut self, size: usize, now: Instant) -> bool {
         let age_min = Duration::from_millis(FETCH_SESSION_IDLE_MS);
         let oldest = self.sessions.iter().min_by_key(|(id, session)| (session.last_used, **id));

@@ -87,7 +87,8 @@ impl ShareOptions {
 pub struct ShareRecord {
     /// The record.
     pub record: ConsumerRecord,
-    /// How often it has been delivered, from 1. A failover can repeat a count.
+    /// How often it has been delivered, from 1. Two deliveries can have the same count if the
+    /// partition's leader changed between them.
     pub delivery_count: i16,
     #[doc(hidden)]
     pub lock: Lock,
@@ -422,8 +423,8 @@ impl ShareConsumer {
         }
     }
 
-    /// Sends a request in a task, so that its times are accurate even while the application is
-    /// busy.
+    /// Sends a request in a task, which notes when the response arrives even if the application is
+    /// not polling. The expiry of the locks is computed from that time.
     fn send(&mut self, node: NodeId, purpose: Purpose) {
         let Some(session) = self.sessions.get_mut(&node) else { return };
         let request: Request = session.begin(node, purpose);

@@ -37,10 +37,11 @@ const READ_TIME_MAX: Duration = Duration::from_millis(1_000);
 const READS_AT_ONCE: usize = 8;
 /// The size of one read from the log. A larger batch is decoded on a blocking thread.
 const READ_BYTES: usize = 16 * 1024;
-/// The most reads that find only markers and aborted records. After that, the last skipped batch
-/// counts as the next record.
+/// The most reads in the search for one next record. If they all find only markers and aborted
+/// records, the last batch that was skipped counts as the next record.
 const SKIPPED_READS_MAX: usize = 64;
-/// A batch that decompresses to more than this is represented by its first record's timestamp.
+/// A batch that decompresses to more than this is not decoded. The lag is then measured from the
+/// timestamp of its first record, even if the committed offset lies further into the batch.
 const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
 
 /// A call to a leader. The response has one entry for each item, which is `None` if the leader

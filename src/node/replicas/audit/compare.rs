@@ -94,8 +94,8 @@ struct Audit<'a> {
     scope: Option<Scope>,
     /// Whether batches differed because a replica had fetched them from an already compacted log.
     found_compacted_batches: bool,
-    /// Counts the readings of ranges, so that a replica can tell a new scan of keys from the next
-    /// step of the last one.
+    /// Counts the calls of `collect_views`. A replica scans a range's keys in several steps, and a
+    /// new number tells it to start over instead of continuing its last scan.
     scans: u32,
     /// The bytes that the leader has read from its own log.
     bytes: u64,
@@ -134,9 +134,10 @@ pub(super) async fn run(
     let is_finished = audit.compare(followers.collect()).await.is_ok();
     let result = audit.tally.result(&audit.nodes);
     let image = auditor.host.metadata.image();
-    // An earlier election may have lost records. The majority may then have copied that leader,
-    // while only the minority still has the records. Until an operator has accepted that risk, no
-    // replica is outvoted.
+    // An earlier election may have chosen a leader that lacked committed records. The majority may
+    // have copied that leader's log, so that only the minority still has those records, and an
+    // outvoted replica discards its log. So none is outvoted until an operator has run
+    // `purlin partition acknowledge-loss`.
     let is_unconfirmed = image
         .topic_by_id(id.topic)
         .is_some_and(|topic| topic.had_unacknowledged_risk(id.partition));
@@ -171,8 +172,8 @@ impl Audit<'_> {
         self.compare_keys(scope.start..scope.compared_by_key_upto).await?;
         self.compare_batches(scope.compared_by_key_upto..scope.end).await?;
         if self.found_compacted_batches {
-            // No replica knows how far the copied log was compacted, so all of it is compared by
-            // key.
+            // A replica has fetched batches that its leader had already compacted. No replica knows
+            // up to which offset that happened, so the whole scope is compared by key.
             self.compare_keys(scope.start..scope.end).await?;
         }
         Ok(())

@@ -139,7 +139,8 @@ impl Summary {
             ("PURLIN_BOOTSTRAP", Some(&bootstrap)),
             ("KAFKA_BOOTSTRAP_SERVERS", Some(&bootstrap)),
             ("SCHEMA_REGISTRY_URL", schema_registry.as_ref()),
-            // `purlin` sends its login only to a registry that it has found through the cluster.
+            // This is not set for a secure cluster. `purlin` sends its login only to a registry
+            // that it has found through the cluster, and not to one that this variable names.
             ("PURLIN_SCHEMA_REGISTRY_URL", schema_registry.as_ref().filter(|_| login.is_none())),
         ];
         let mut environment: BTreeMap<String, String> = variables

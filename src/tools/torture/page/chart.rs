@@ -85,9 +85,9 @@ impl<'a> Chart<'a> {
             chart.draw_node_lane(*node, lane);
         }
         chart.draw_starvation_lane();
-        // The curves are left out if they would show under a tenth of the acknowledged records.
-        // That can happen because the timeline lacks the writes of the workloads `state` and
-        // `share`.
+        // The timeline lacks the writes of the workloads `state` and `share`. If it has less than a
+        // tenth of the run's acknowledged records, the curves would misrepresent the run, so they
+        // are left out.
         let drawn: usize = timeline.acks.iter().map(|ack| ack.records).sum();
         if drawn > 0 && drawn as u64 >= results.totals.acknowledged / 10 {
             chart.draw_curves();

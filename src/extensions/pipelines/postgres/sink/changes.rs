@@ -85,24 +85,27 @@ pub(super) struct Change<'a> {
     /// means that the sink cannot apply it.
     pub(super) needs_row: bool,
     /// Whether later events bring back the rows that this change removes, under a new key or in a
-    /// new snapshot.
+    /// new copy of the source table's rows.
     pub(super) is_followed_by_rows: bool,
     /// Whether the record's Kafka key differs from the row's primary key. A tombstone with that
     /// Kafka key would then not delete the row.
     pub(super) has_mismatched_record_key: bool,
-    /// Whether the stored key must have the same text as this change's key. Keys such as 1.0 and
-    /// 1.00 are equal, but go to different partitions. A row with the other text may therefore come
-    /// from a later change that has overtaken this one.
+    /// Whether the stored key must have the same text as this change's key. The keys 1.0 and 1.00
+    /// are equal in PostgreSQL, but hash to different partitions, so their records have no order.
+    /// If the source deletes 1.0 and then inserts 1.00, the insertion may arrive first, and the
+    /// deletion would remove the new row.
     pub(super) needs_same_key_text: bool,
-    /// How many decimal places the key's numbers have. A column may store 1.0 and 1.00 alike, so
-    /// the stored text cannot show that a later change has overtaken this one. These counts show it
-    /// instead.
+    /// How many decimal places the key's numbers have. A column with a fixed scale stores 1.0 and
+    /// 1.00 alike, so `needs_same_key_text` cannot tell them apart there. From these counts, the
+    /// sink notices that one key may have two texts, and refuses a deletion that could remove a
+    /// newer row.
     pub(super) scales: Scales,
 }
 
-/// A change of key arrives as a deletion and an insertion. This joins them into an update if the
-/// deletion would lose values or trigger a foreign key's action. Both must come from one partition,
-/// in order.
+/// A change of key arrives as a deletion and an insertion. This joins them into an update in two
+/// cases: the insertion omits large unchanged values, which would be lost with the deleted row, or
+/// the deletion would trigger a foreign key's action, such as a cascade. Both must come from one
+/// partition, in order.
 pub(super) fn join_key_changes(
     changes: &mut [Change<'_>],
     tables: &[Table],
@@ -185,7 +188,8 @@ impl Decoder {
         };
         let target = match self.route(record, name.as_ref(), event.is_some()) {
             Ok(target) => target,
-            // Tombstones bypass filters, so those of other tables are to be expected.
+            // A pipeline's filter that drops the records of other tables lets their tombstones
+            // through, so such a tombstone is not a bad record.
             Err(_) if value.is_none() => return Ok(None),
             Err(cause) => return Err(cause),
         };

@@ -26,9 +26,11 @@ pub(crate) enum StoredState {
     Acquired { member: u64 },
     /// The record is locked by the holder of a receipt.
     Held(Holder),
-    /// The record was given up, and its dead letter has yet to be written.
+    /// The record was rejected or has reached the delivery limit. Its copy in the dead-letter
+    /// topic, the *dead letter*, has yet to be written.
     Archiving,
-    /// The record is Archiving because the job has left the log.
+    /// As `Archiving`, but the cause is that the record was removed from the log before it was
+    /// finished.
     Removed,
     /// The record needs no more work. This covers Kafka's Acknowledged and Archived.
     Finished,
@@ -55,7 +57,8 @@ pub(crate) struct Stored<R = Vec<StoredRange>> {
 }
 
 impl SharePartition {
-    /// The state of a new leader. Back-offs and stored locks start again, and other locks are lost.
+    /// Builds the state of a new leader. Back-offs and stored locks begin again at `now_ms`, with
+    /// their full duration. Locks that the previous leader did not store are lost.
     ///
     /// The stored state reaches beyond `log_end` only if the log has lost records. New records will
     /// get those offsets, so the state beyond `log_end` is ignored.
@@ -169,8 +172,8 @@ impl SharePartition {
         if self.policy.scans() {
             run.readiness = Readiness::Unread;
         }
-        // If its jobs would exceed `tracked_max`, the run stays whole unless its separate jobs take
-        // less memory.
+        // The run is split into jobs if `waiting` then has at most `tracked_max`. A run that is so
+        // short that its jobs take no more memory than one `Run` is split even beyond that limit.
         let fits = run.len()
             <= (self.policy.tracked_max - self.waiting.len())
                 .max((size_of::<Run>() / size_of::<Job>()) as i64);
@@ -237,8 +240,9 @@ impl SharePartition {
         for run in self.runs.iter_mut().filter(|run| run.durability == Durability::Writing) {
             run.durability = outcome;
             // With key order, a failed write that finished a record is repeated instead of undone.
-            // The store may have applied it and moved its start offset past the record, and would
-            // then drop the record's next lock.
+            // The store may have applied it and moved its start offset past the record. If the
+            // record were delivered again, the store would ignore its new lock, and a new leader
+            // could deliver the key's next record while that lock is held.
             if !is_stored && run.state == State::Finished && self.policy.is_ordered {
                 continue;
             }

@@ -145,8 +145,9 @@ fn check(
 }
 
 /// Waits until the records may be deleted, if they are in a dead-letter topic. A dead letter is the
-/// copy of a record that a share group has given up on. A new leader looks for that copy, to avoid
-/// writing it twice. So the copy must stay until the group has stored the fact that it was written.
+/// copy of a record that a share group has given up on. A new leader of the record's partition
+/// looks for that copy, to avoid writing it twice. So the copy must stay until the group has stored
+/// the fact that it was written.
 async fn wait_for_dead_letter_holds(
     broker: &Broker,
     checked: Result<Deletion, ErrorCode>,

@@ -3,9 +3,9 @@
 //! Invariants:
 //! - A transaction commits only if every one of its records and offsets was acknowledged.
 //! - Once a commit was requested, the transaction is not aborted: the commit may have succeeded.
-//! - A request that may still be in the network cannot reach the next transaction. Version 2 of the
-//!   protocol raises the epoch after each transaction; with version 1 the client does so after a
-//!   retry or a failure.
+//! - A delayed request of one transaction cannot become part of the next, because the next has a
+//!   higher producer epoch. Version 2 of the protocol raises the epoch after each transaction; with
+//!   version 1 the client does so after a retry or a failure.
 
 mod error;
 mod offsets;

@@ -44,8 +44,8 @@ const DROPPABLE_APIS: [ApiKey; 7] = [
     ApiKey::ShareAcknowledge,
 ];
 
-/// The shortest time between two dropped responses of one API on one node. Clients back off from a
-/// node that drops them more often.
+/// The shortest time between two dropped responses of one API on one node. If responses were
+/// dropped more often, clients would back off from the node.
 const DROP_INTERVAL_MS_MIN: u64 = 5_000;
 /// The upper bound of the random time that is added to `DROP_INTERVAL_MS_MIN`.
 const DROP_INTERVAL_MS_JITTER: u64 = 10_000;
@@ -82,8 +82,9 @@ impl DropSchedule {
 }
 
 impl NodeTap {
-    /// `lost` names the APIs for which a response was already dropped. The first response of each
-    /// other API is dropped, so that even the shortest command meets a fault.
+    /// `lost` names the APIs for which a response was already dropped in this run, before this node
+    /// started. The first response of each other API is dropped, so that even the shortest command
+    /// meets a fault.
     pub(in crate::dev) fn new(seed: u64, lost: &[String]) -> Self {
         let mut schedule =
             DropSchedule { random: Seeded::new(seed), due: [Instant::now(); DROPPABLE_APIS.len()] };
@@ -129,8 +130,8 @@ impl TappedConnection for ClientConnection {
         let header = RequestHeader::decode(&mut body).ok()?;
         let api = header.api_key;
         let client = header.client_id.as_deref().unwrap_or_default();
-        // These two APIs are ignored, because probes and idle bootstrap connections send nothing
-        // else.
+        // These two APIs are ignored. Probes and idle bootstrap connections send nothing else, and
+        // must not count as connections of the application.
         if matches!(api, ApiKey::ApiVersions | ApiKey::Metadata)
             || INTERNAL_CLIENT_IDS.contains(&client)
         {
@@ -255,9 +256,10 @@ impl Exchange {
         }
     }
 
-    /// Interprets the responses of the group protocols. The assignments of classic and share
-    /// members are reported as empty, because a classic member loses partitions only by an error,
-    /// and a share member holds none exclusively.
+    /// Interprets the responses of the group protocols. `purlin dev` counts a rebalance when a
+    /// member's assignment loses a partition, or when the member gets one of `REJOIN_ERRORS`. The
+    /// assignments of classic and share members are reported as empty, because a classic member
+    /// loses partitions only after such an error, and a share member holds none exclusively.
     fn classify_group_response(&mut self, api: ApiKey) -> Option<ResponseKind> {
         match api {
             ApiKey::SyncGroup => {
