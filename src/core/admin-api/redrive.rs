@@ -11,8 +11,10 @@
 //!
 //! Invariants:
 //! - A batch is written only after its intent is stored, and has a producer epoch of its own.
-//! - Every batch of one epoch is a prefix of the intent's letters, followed by its omitted ones. A
-//!   partition accepts only one such batch, and its length tells which.
+//! - Every batch of one epoch has the letters of some prefix of the intent's `letters` followed by
+//!   its `omitted`. If a run omits 2 from the letters 1, 2, 3, that list is 1, 3, 2. The target
+//!   accepts only one batch of the epoch, and its record count tells which: 3 for the original
+//!   batch, and 2 for the reduced one.
 //! - An intent is replaced only once its batch is saved, or can no longer arrive.
 
 use purlin_base::types::{Offset, ProducerEpoch, ProducerId};
@@ -46,7 +48,7 @@ impl Done {
     }
 
     /// The done ranges, each as its first and last offset. A range that starts at offset 0 is left
-    /// out.
+    /// out, because the caller stores its end as a start offset.
     pub fn later(&self) -> Vec<[Offset; 2]> {
         self.0.range(Offset(1)..).map(|(first, end)| [*first, end.plus(-1)]).collect()
     }
@@ -122,7 +124,8 @@ impl Intent {
         })
     }
 
-    /// The intent's letters followed by its omitted ones, which is their order in any batch.
+    /// The intent's letters followed by its omitted ones. A batch of `n` records has the first `n`
+    /// of these, though not always in this order.
     fn all_letters(&self) -> impl Iterator<Item = Offset> {
         self.letters.iter().chain(&self.omitted).copied()
     }
@@ -169,9 +172,10 @@ impl Attempt {
         }
     }
 
-    /// Continues the intent of an earlier run, whose batch may still be on its way. If this run's
-    /// producer, `own`, cannot fence that batch, as in a copy of the cluster, the attempt only
-    /// searches for the batch.
+    /// Continues the intent of an earlier run, whose batch may still be on its way. This run's
+    /// producer, `own`, can fence that batch only if it has the same id and a higher epoch. If it
+    /// has not, as when the intent was copied from another cluster, the attempt only searches for
+    /// the batch.
     pub fn resume(intent: Intent, done: &Done, own: Option<Producer>) -> Option<Self> {
         let (id, epoch) = intent.producer;
         let can_fence = own.is_some_and(|own| own.0 == id && own.1 > epoch);

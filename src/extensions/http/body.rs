@@ -154,7 +154,8 @@ impl BodyStream {
         self.last_progress = Instant::now();
         loop {
             let check = (self.last_progress + STALL).max(Instant::now() + STALL_CHECK_INTERVAL);
-            // The deadline is checked first, because a chunk that is ready wins against a timeout.
+            // The deadline is checked here, because `timeout_at` returns a chunk that is ready even
+            // after the deadline. A client that keeps sending would otherwise never time out.
             if Instant::now() >= deadline {
                 return Err(if reservation.has_waited() {
                     self.memory.refuse_body()

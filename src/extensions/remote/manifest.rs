@@ -178,7 +178,8 @@ impl Manifest {
     }
 
     /// Replaces `PAGE_ENTRIES` consecutive entries of one level by a page, which the caller must
-    /// store. The first entry is never folded, because retention looks at it.
+    /// store. The first entry is never folded, because retention checks whether the first block has
+    /// expired, and would have to fetch the page for that.
     pub fn fold(&mut self, object: ObjectId) -> Option<(Entry, Bytes)> {
         let is_run = |run: &[Entry]| run.iter().all(|entry| entry.level == run[0].level);
         let first = 1 + self.entries.get(1..)?.windows(PAGE_ENTRIES).position(is_run)?;

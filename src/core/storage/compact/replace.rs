@@ -128,8 +128,9 @@ impl Editor<'_> {
     pub(super) fn remove_swap_marker(&mut self) -> Result<(), Error> {
         match self.replaced.take() {
             Some(replaced) => {
-                // The next flush makes the removal durable. Until then, a restart only repeats its
-                // check.
+                // The next flush makes the removal durable. If a crash brings the marker back,
+                // recovery only looks for old segments again, and rebuilds the new segment's
+                // indexes.
                 self.unsynced.note_dir_change();
                 remove(&*self.dir.disk, &swap_marker_path(self.dir, replaced.by))
             }
@@ -138,8 +139,8 @@ impl Editor<'_> {
     }
 
     /// Ends a replacement synchronously. It must precede a truncation, a removal or a close.
-    /// Otherwise the files of the old segments could come back, or clash with the name of a new
-    /// segment.
+    /// Otherwise recovery could take the files of the old segments for a part of the log, or a new
+    /// segment could get the name of one of them.
     pub(crate) fn finish_replacement(&mut self) -> Result<(), Error> {
         let Some(replaced) = &self.replaced else { return Ok(()) };
         let remove_replaced = || {

@@ -220,7 +220,8 @@ fn warn_of_deviations(job: &RestoreJob<'_>, contents: &Contents<'_>) {
              points failed: {cause}"
         ));
     }
-    // These are topic snapshots of earlier restore points, on which later points do not build.
+    // `former` has topic snapshots that a later restore point has replaced. The user is told how to
+    // load one if it may have records that this restore lacks.
     for former in contents.catalog.iter().flat_map(|catalog| &catalog.former) {
         let mut same_topics =
             job.snapshot.topics.iter().filter(|topic| topic.id.to_string() == former.id);

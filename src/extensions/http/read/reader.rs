@@ -385,8 +385,10 @@ impl Reader {
                 if had_failed || self.failure.is_none() {
                     return Ok(());
                 }
-                // Partitions that failed in this round are retried at once. If the other partitions
-                // filled every response, the read would always end before a later retry was due.
+                // Partitions that failed in this round are retried at once. After `RETRY_PAUSE` it
+                // could be too late: if the other partitions have enough records to fill each HTTP
+                // response, every read would end before the retry, and the failed partitions would
+                // never be read.
                 self.release();
                 self.turn = turn;
             }

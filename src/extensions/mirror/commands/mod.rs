@@ -238,8 +238,9 @@ async fn run(task: &Task, command: Command, changes_state: bool) -> Result<Value
     task.commit(step).await.map(|()| Value::Null)
 }
 
-/// Refuses a promotion whose patterns match a topic of the source that has no copy here. This is
-/// checked now, because the director gets only the ids of existing copies, and not the patterns.
+/// Refuses a promotion whose patterns match a topic of the source that has no copy here. The
+/// director, which carries out the promotion, could not notice such a topic, because it gets only
+/// the ids of the existing copies, and not the patterns.
 async fn check_all_matches_copied(task: &Task, mirror: &Mirror, patterns: &[String]) -> Result<()> {
     if patterns.is_empty() || mirror.intake == Intake::Closed {
         return Ok(());

@@ -4,8 +4,8 @@
 //! promotion), or noted (only for information).
 //!
 //! If the source revokes an entry that an earlier mirror or the operator added here, the entry is
-//! reported and not removed. The applications that use it may have moved here, and their owners may
-//! only be cleaning up at the source.
+//! reported and not removed. The applications that use it may have moved to this cluster, and would
+//! lose their access here when their owners clean up at the source.
 
 use super::memberships;
 use crate::api::items::{Item, ItemState};
@@ -228,8 +228,9 @@ impl<'a> Plan<'a> {
             credential.as_ref().is_some_and(|stored| stored.check(*scram).is_ok())
         });
         if is_managed && is_readable && local_credentials != source_credentials {
-            // Removals come first: a removal ends the mirror's ownership of the user, and setting a
-            // credential restores it.
+            // `RemoveCredential` takes the user out of `mirror.users`, and `SetCredential` puts it
+            // in. Removals come first, or the mirror would stop managing a user who has lost only
+            // one of two credentials.
             let gone = local_credentials
                 .keys()
                 .filter(|mechanism| !source_credentials.contains_key(*mechanism));

@@ -61,9 +61,9 @@ pub(super) struct Validator {
     /// Counts the outcomes of batches, and notes whether the registry is unavailable.
     status: Arc<Status>,
     cache: Cache,
-    /// For each producer, the first sequence of its postponed batches. Later batches are postponed
-    /// too until the batch with that sequence is sent again. If they were accepted, they could
-    /// overtake it, because a log accepts any sequence from a producer that is new to it.
+    /// For each producer, the base sequence of its earliest postponed batch. Later batches are
+    /// postponed too until that one is sent again. Otherwise a later batch could be appended first,
+    /// because the log accepts any sequence from a producer that it has not seen yet.
     postponed: Mutex<BTreeMap<ProducerKey, i32>>,
     /// Until when lookups fail at once, and why.
     lookup_pause: Mutex<Option<(Instant, Error)>>,

@@ -138,8 +138,9 @@ impl Store {
 
     /// Returns a client for the bucket of `url`, and the object's name in that bucket.
     async fn locate<'a>(&self, url: &'a str) -> Result<(Bucket, &'a str), Error> {
-        // Control characters are refused with advice, because SeaweedFS puts one into the location
-        // of a table in a nested namespace.
+        // A URL with a control character need not be the user's mistake: the Iceberg catalog of
+        // SeaweedFS puts one into the location of a table in a nested namespace. The error
+        // therefore advises another location or namespace.
         if url.contains(|character: char| character.is_ascii_control()) {
             return Err(Error::Fatal(format!(
                 "cannot use {}, which has a control character; use a table in another location or namespace",

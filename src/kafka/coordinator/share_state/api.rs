@@ -43,7 +43,8 @@ pub enum RecordState {
     Archived,
     /// Locked to the member whose id has this hash.
     Acquired([u8; 8]),
-    /// Like `Archiving`, for a job that left the log while it waited.
+    /// Like `Archiving`, for a job whose record was deleted from the log while it waited for
+    /// delivery.
     Removed,
     /// Like `Acquired`, but locked to an HTTP caller. The caller acknowledges the record with a
     /// receipt, which names its holder. These bytes identify that holder.
@@ -235,7 +236,8 @@ pub enum Operation {
     Holds,
     /// Claims a share-partition: reads its state, and fences its earlier owner.
     Load { key: Key, leader_epoch: LeaderEpoch },
-    /// Like `Describe`, but only the number of finished offsets is exact.
+    /// Like `Describe`, but lists at most `SUMMARY_RANGES_MAX` finished ranges for each partition.
+    /// One more range stands for the rest, and only its length is exact.
     Summarize { group: Arc<str>, after: Option<PartitionId> },
     /// Reads the ranges from `first` to `last` that wait for their dead letters. It fails unless
     /// the owner may write those letters to `topic` now.

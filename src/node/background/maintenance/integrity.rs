@@ -32,8 +32,9 @@ const SCRUB_PAUSE_MS_MIN: u64 = 15_000;
 /// The pause after a scrub pass, as a multiple of the time that the pass took.
 const SCRUB_PAUSE_FACTOR: u32 = 10;
 
-/// Removed partitions are pruned from `durable-offsets` less often on large nodes. For every this
-/// many partitions, one more sync of that file must pass between two prunings.
+/// Removed partitions are pruned from `durable-offsets` less often on large nodes. Only every Nth
+/// sync of that file prunes, where N is the number of partitions divided by this, and at least 1.
+/// With 10,000 partitions, N is 5.
 const PRUNE_PARTITIONS_PER_ROUND: u64 = 2_000;
 
 /// Rounds of [`REPAIR_INTERVAL_MS`] between two counts of the disk space that logs have reserved
@@ -129,8 +130,9 @@ fn repair_one(
     let others = partition_state.replicas.iter().filter(|id| **id != reconciler.node);
     let mut peers: Vec<_> =
         others.filter_map(|id| image.broker(*id)).filter(|peer| !peer.fenced).collect();
-    // The leader is asked last, because it is the busiest, and because it is the only peer that
-    // would spread a loss of records to other replicas.
+    // The leader is asked last, because it is the busiest. Also, a leader that has lost the range
+    // reports it as lost, and this replica adopts that loss, although a follower may still have the
+    // records. A follower that has lost the range refuses the request.
     peers.sort_dyn_by_key(|peer| partition_state.leader == Some(peer.id));
     let runtime = tokio::runtime::Handle::current();
     let throttles = || reconciler.throttles(&metadata.image());

@@ -50,8 +50,8 @@ impl Migration<'_> {
     /// Returns once the broker may start, however long a quorum takes. Meanwhile `listener` serves
     /// Raft.
     pub(crate) async fn run(&self, listener: &TcpListener) -> Result<(), Error> {
-        // The replica server has no partitions, so followers get the responses of any starting
-        // node.
+        // The replica server has an empty table, so it tells a follower that the partition is
+        // unknown, as a node does before it has opened its partitions.
         let no_partitions = Arc::new(Table::new());
         let budget = self.config.broker.memory_budget();
         let replicas =
@@ -108,8 +108,9 @@ impl Migration<'_> {
         let mut poll = PeerPoll::new(self.pool.own().clone(), self.trust.clone());
         let mut last_reminder = None;
         loop {
-            // The applied version is read after `leads_with_whole_log`, because only then is it
-            // known to be the cluster's version.
+            // The applied version is read after `leads_with_whole_log`, which waits until a leader
+            // has applied all committed entries. A version that was read earlier could lack a
+            // migration that is already committed.
             let has_whole_log = self.metadata.migration().leads_with_whole_log().await;
             let applied = self.applied_version();
             let facts = VersionFacts {

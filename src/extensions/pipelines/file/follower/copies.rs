@@ -43,12 +43,14 @@ impl Follower {
         let fits = |discovered: &DiscoveredFile| {
             is_copy(discovered) && old.mark.is_present_in(discovered.file()).unwrap_or(false)
         };
-        // Recognises a copy that was made before the last lines were read. It has nothing new, and
-        // is followed from its end.
+        // Recognises a copy that is shorter than the position, because lines were written and read
+        // between logrotate's copying and its truncation. It has nothing new, and is followed from
+        // its end.
         let is_behind = |discovered: &DiscoveredFile| {
             let FileStamp { size, modified_ns } = FileStamp::of(&discovered.metadata);
-            // A copy that is too short to compare its first bytes must instead have been written no
-            // later than the content that was last read.
+            // A file that is shorter than `mark.window()` cannot be compared with the checksum of
+            // the first bytes. It counts as a copy only if it was last modified no later than the
+            // content that was last read.
             let is_early = old.modified_ns.is_none_or(|read| modified_ns <= i128::from(read));
             is_copy(discovered)
                 && size < old.mark.offset
@@ -133,7 +135,8 @@ impl Follower {
     }
 
     /// Returns `new` without the files that look like a copy by `copytruncate`. Such a copy is not
-    /// followed until the original is truncated.
+    /// followed until the original is truncated, because its lines would otherwise be read from
+    /// both files.
     pub(super) fn without_copies(
         &mut self,
         new: Vec<DiscoveredFile>,

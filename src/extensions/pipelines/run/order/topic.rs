@@ -41,8 +41,8 @@ const PROBE_OFFSETS: i64 = 1_000;
 /// The shortest time between two queries of the logs, or of the offsets of other instances.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The shortest wait at a gate before the window is given up. The awaited record may lie beyond the
-/// window.
+/// The shortest wait at a gate before the window is given up for a new one. The gate may never open
+/// in this window, because the record that it waits for may lie beyond the window's end.
 const GATE_WAIT: Duration = Duration::from_secs(5);
 
 /// The time between two warnings that the sink waits.
@@ -63,8 +63,9 @@ struct Window {
 struct PendingWindow {
     period: LayoutPeriod,
     ends: Vec<Offset>,
-    /// Where the scan ends. These offsets are read after `ends`, so that they include whatever was
-    /// written before a record of the window.
+    /// Where the scan ends. The leaders report `ends` at slightly different times, so a record
+    /// below `ends` may have an earlier one beyond the end of another partition. These offsets are
+    /// requested afterwards, so that the scan sees that earlier record too.
     scan_ends: Vec<Offset>,
 }
 
@@ -303,8 +304,9 @@ impl TopicOrder {
         Ok(offsets)
     }
 
-    /// Whether the first unread records are all in the partitions that their keys hash to. Moved
-    /// keys show there, since a partition's older records come first.
+    /// Whether the first unread records are all in the partitions that their keys hash to. It is
+    /// enough to check those, because records that were placed under an earlier partition count
+    /// precede the others in their partition.
     async fn first_records_fit_partitioner(
         &mut self,
         scanner: &mut Scanner<'_, '_>,
