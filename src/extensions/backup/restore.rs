@@ -50,8 +50,8 @@ async fn restore_unboxed(
     let target = session.retrying(Some(&[]), describe).await?.id;
     apply_options(&mut snapshot, options, &target)?;
     let mut marker = format!("{}:{}", snapshot.number, snapshot.id);
-    // With `--as`, the marker includes the source topic's id, because the new name does not say
-    // whose records are being loaded.
+    // With `--as`, the marker includes the source topic's id, so that a later run that gives the
+    // same new name to another source topic does not resume this one's half-loaded topic.
     if let (Some(_), Some(topic)) = (&options.rename, snapshot.topics.first()) {
         marker = format!("{marker}:{}", topic.id);
     }
@@ -99,7 +99,8 @@ pub(super) fn apply_options(
     }
     if options.without_access {
         snapshot.access = Default::default();
-        // This config would change what the target's own ACLs allow.
+        // `purlin.acl.groups.enable` is left out too. It decides whether ACLs for `Group:NAME`
+        // apply to that group's members, and so would change what the target's own ACLs allow.
         for saved in &mut snapshot.configs {
             saved.values.remove(ACL_GROUPS_ENABLE.name);
         }
@@ -222,7 +223,7 @@ impl<'a> RestoreJob<'a> {
         // partitions were added to it.
         session.restore_former_ends(&topics).await?;
         // The lineage marks a topic as the continuation of the saved one. A renamed topic gets
-        // none, because the original may live on.
+        // none, because the saved topic may still exist beside it under the old name.
         if self.options.rename.is_none() {
             session.restore_lineage(&topics).await?;
         }
@@ -238,7 +239,8 @@ impl<'a> RestoreJob<'a> {
             let topic = self.marked_topic(topic, plan.brokers);
             session.retrying(Some(&[]), async move || {
                 let created = session.admin.create_topic(&topic, false).await;
-                // An earlier attempt may have succeeded. `target_topics` checks the marker.
+                // The topic may exist because an earlier attempt created it and lost the response.
+                // `target_topics` then checks that it has this restore's marker.
                 none_if(ErrorCode::TopicAlreadyExists, created)?;
                 session.meter.advance(1, 0);
                 Ok(())

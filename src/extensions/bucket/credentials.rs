@@ -86,8 +86,9 @@ fn read_secret(path: &str) -> io::Result<String> {
     }
 }
 
-/// Whether the value can be part of an HTTP header, because `object_store` panics otherwise. A
-/// service account key is exempt from this check.
+/// Whether the value can be part of an HTTP header, because `object_store` panics otherwise.
+/// Google's service account key is exempt, because it is a JSON document that may span lines, and
+/// is not sent in a header.
 fn is_header_safe(key: &str, value: &str) -> bool {
     key.ends_with("SERVICE_ACCOUNT_KEY") || !value.contains(char::is_control)
 }

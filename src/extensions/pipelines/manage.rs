@@ -279,7 +279,8 @@ pub async fn delete(
         Err(error) if error.code() != Some(ErrorCode::GroupIdNotFound) => return Err(error.into()),
         _ => {}
     }
-    // The cluster's state goes last: if this fails, `list` still shows the pipeline.
+    // The state outside the cluster is deleted first. If that fails, the cluster still has the
+    // pipeline's entries, so `purlin connect list` still shows it.
     let (removed, remaining) = match file {
         Some(pipeline) => (delete_external(pipeline).await?, None),
         None => (None, statuses.first().and_then(|status| status.external_state.clone())),

@@ -224,8 +224,9 @@ impl Followers<'_> {
         let mut inner = self.0.lock();
         inner.check_report_sender(follower, broker_epoch, leader_epoch)?;
         let progress = inner.replica.leader().and_then(|leader| leader.progress(follower));
-        // The state machine would ignore this report, and an idle follower would send no other. The
-        // error makes the follower fetch again, which tells the leader its position.
+        // The leader's state machine ignores a report if it does not know the follower's log end,
+        // or the follower has lost records. An idle follower would send no other report. The error
+        // makes the follower fetch again, which tells the leader its position.
         if progress.is_none_or(|progress| !progress.accepts_reports()) {
             return Err(ReplicaError::ResendPosition);
         }
@@ -344,10 +345,11 @@ impl Inner {
             && let Some(log) = &self.log
             && let Some(from) = self.log_trust.hidden_epoch(log, claim)
         {
-            // This leader's log is corrupt at `from`, before an epoch that is newer than the
-            // follower's, so the logs cannot be compared. The leader resigns if the follower can
-            // take over. That loses nothing: an electable follower has every committed record, and
-            // it lacks the newer epoch, so that epoch has no committed record.
+            // This leader's log is corrupt at `from`, just before an epoch that is newer than the
+            // follower's last. The leader therefore cannot tell where the follower's epoch ended,
+            // nor whether the two logs diverge. The leader resigns if the follower can take over.
+            // That loses nothing: an electable follower has every committed record, and it lacks
+            // the newer epoch, so that epoch has no committed record.
             let is_electable = self.replicas.is_electable(claim.follower);
             if is_electable && claim.end >= self.replica.high_watermark() {
                 self.resign(from);
@@ -374,8 +376,9 @@ impl Inner {
                 let leader = self.replica.leader();
                 let progress = leader.and_then(|leader| leader.progress(claim.follower));
                 if progress.is_none_or(|progress| progress.end.is_none()) {
-                    // The leader has discarded this follower's progress since, so it needs a fresh
-                    // position.
+                    // The position comes from the fetch session, but the leader has discarded the
+                    // follower's progress since it counted that position. The follower must send it
+                    // again.
                     return Err(ReplicaError::ResendPosition);
                 }
             }

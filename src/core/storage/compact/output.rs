@@ -56,9 +56,10 @@ pub(super) struct SegmentWriter<'a> {
     indexed: IndexEntries,
     /// The old segments whose batches have all been added.
     sources: Vec<SourceSegment>,
-    /// The header of the most recent batch, if that batch was dropped. The bytes are the batch
-    /// itself if it was already empty, and otherwise there are none. `finish` writes an empty batch
-    /// in its place, which preserves the segment's end offset.
+    /// The header of the most recent batch, if that batch was dropped. `finish` writes an empty
+    /// batch in its place, which preserves the segment's end offset. If the dropped batch was
+    /// already empty, its bytes are kept here, so that `finish` does not count an identical
+    /// replacement as a change.
     dropped_last_batch: Option<(BatchHeader, Vec<u8>)>,
     /// The number of batches that were changed or dropped.
     changed_batch_count: u64,

@@ -56,7 +56,7 @@ impl DerivedState<'_> {
     pub(crate) fn write_snapshot(&mut self) -> Result<(), Error> {
         if self.producers.has_undecided_transaction() {
             // A corrupt range hides the outcome of a transaction. No snapshot is written, so that
-            // the next start replays that range and learns of the doubt again.
+            // the next start replays that range and finds again that the outcome is unknown.
             return Ok(());
         }
         let path = path_of(self.dir, self.segments.end(), FileKind::Snapshot);
@@ -85,8 +85,9 @@ impl DerivedState<'_> {
     ) -> Result<(), Error> {
         self.dir.remove_snapshots(|offset| offset > from)?;
         if self.txn_provenance.has_checksums() {
-            // New checksums mark the rebuild as done, so the outdated snapshots must be durably
-            // gone first.
+            // Once the indexes' new checksums are on disk, a restart does not repeat this rebuild.
+            // The removal of the outdated snapshots is synced first, so that a crash cannot leave
+            // such a restart to load one of them.
             self.dir.sync()?;
         }
         self.replay(Some(segment_index))?;

@@ -22,8 +22,8 @@ fn epoch_at(entries: &[(LeaderEpoch, Offset)], offset: Offset) -> Option<LeaderE
     later.checked_sub(1).map(|index| entries[index].0)
 }
 
-/// The epoch that a batch must have. If the log start, where the entries begin, lies inside the
-/// batch, its last offset decides.
+/// The epoch that a batch must have. The entries begin at the log start. If that lies inside the
+/// batch, no entry covers the batch's base offset, so its last offset is looked up instead.
 pub(crate) fn epoch_of(
     entries: &[(LeaderEpoch, Offset)],
     batch: &BatchHeader,
@@ -248,8 +248,8 @@ impl Epochs {
     }
 
     /// Forgets the epochs that are newer than `newest`, which can only come from corruption. Their
-    /// records then count as part of the epoch before. This is for a leader that cannot learn the
-    /// right epochs from a follower.
+    /// records then count as part of the epoch before. A leader calls this if it is the whole ISR,
+    /// because no other replica can then supply the right epochs.
     pub fn forget_after(&mut self, newest: LeaderEpoch) {
         if let Some(from) = self.first_after(newest) {
             self.entries.retain(|entry| entry.0 <= newest);

@@ -260,7 +260,8 @@ async fn read_requests(
     mut shutdown: Shutdown,
 ) -> Option<String> {
     let mut stop = pin!(shutdown.wait());
-    // Whether the last response has a batch so large that it leases from a second budget too.
+    // Whether the last response has a batch so large that it leases from a sub-pool of the node's
+    // response memory too.
     let mut sends_large_batch = false;
     loop {
         let login_bytes_max = match service.next() {
@@ -270,8 +271,9 @@ async fn read_requests(
         };
         let next = async {
             if sends_large_batch {
-                // Wait until the large response is written. Otherwise the client's next request
-                // could wait for that response's memory, and so evict its own connection.
+                // Taking the connection's whole response budget waits until the large response is
+                // written. Otherwise the client's next request could wait for that response's
+                // memory, and the connection would be evicted for keeping its own request waiting.
                 drop(connection_memory.responses.take(connection_memory.responses.bytes()).await);
             }
             if let Some(left) = service.muted_for() {
@@ -371,9 +373,10 @@ async fn write_responses(
         let left = AtomicUsize::new(write_buffer.output.bytes());
         let watch =
             options.pools.responses.watch(write_buffer.in_flight.iter().flat_map(|entry| &entry.1));
-        // Only a connection that may hold request memory is evicted for the sake of waiting
-        // requests. No request is read while a large batch is written, so then only the requests of
-        // this write can hold any.
+        // If other connections' requests wait for the node's request budget, evicting this one
+        // helps only if it holds some of that budget. It normally may, because it reads requests
+        // during this write. But it reads none while a large batch is written, and then only the
+        // requests that this write answers can hold any.
         let holds_request_memory = !watch.has_large_batch()
             || write_buffer.in_flight.iter().any(|(queued, _)| queued.request_leases.1.bytes() > 0);
         let eviction = async {

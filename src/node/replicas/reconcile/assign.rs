@@ -20,8 +20,8 @@ impl<F: Fetchers> Reconciler<F> {
     /// partitions and the fetchers' throttles.
     pub(super) fn apply_config_changes(&self, image: &Image, delta: &Delta) {
         // Any change to a config that is not a topic's reconfigures all topics. Even another
-        // broker's config matters, because its defaults apply on this node too if they retain more
-        // data.
+        // broker's config matters, because where the brokers' defaults for retention and cleanup
+        // differ, every node uses those that keep more records.
         let everywhere =
             delta.configs.iter().any(|resource| !matches!(resource, ConfigResource::Topic(_)));
         let changed = |topic: &&Topic| {
@@ -141,8 +141,9 @@ impl<F: Fetchers> Reconciler<F> {
                 elr: partition_state.elr.iter().copied().collect_tree(),
             },
         );
-        // The metadata is newer than anything that an earlier process on this node wrote. A leader
-        // epoch in the log beyond the metadata's must therefore be corrupt.
+        // Every leader epoch that this node wrote to the log, even before a restart, was first
+        // issued in the metadata. An epoch in the log that is higher than the metadata's must
+        // therefore be corrupt.
         partition.integrity().distrust_epochs_after(partition_state.leader_epoch);
         let electing = partition_state.leader.is_none() && partition_state.replicas.len() > 1;
         let in_sync = partition_state.isr.contains(&self.node);
@@ -152,9 +153,10 @@ impl<F: Fetchers> Reconciler<F> {
             electing,
         );
         if partition_state.offline.contains(&self.node) {
-            // This replica is open, but the metadata lists it as offline. That happens if a retried
-            // report of its failure arrives after the report that it only lacks records. So the
-            // second report is sent again.
+            // This replica is open, but the metadata lists it as offline. This node reports a
+            // replica to the controller as failed, and after reopening it as only lacking records.
+            // If a retry of the first report arrives after the second, the replica stays offline.
+            // So the second report is sent again.
             self.controller_requests.lost(PartitionId::new(topic.id, index));
         }
         let leader = partition_state.leader.filter(|leader| *leader != self.node);
@@ -189,7 +191,8 @@ impl<F: Fetchers> Reconciler<F> {
     }
 
     /// Tells the partition whether most of its replicas have shut down in a planned way. If so, its
-    /// leader acknowledges only committed writes.
+    /// leader acknowledges only committed writes, because one of those replicas may be elected when
+    /// it returns, and would lack what the leader took alone.
     fn review_departures(&self, image: &Image, topic: &Topic, partition: &Partition) {
         let index = partition.topic_partition().partition;
         let is_in_minority =

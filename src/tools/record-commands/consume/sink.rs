@@ -226,7 +226,8 @@ impl Sink {
         ))
     }
 
-    /// Ends the output, and reports the records that were not decoded, and the jobs that were dropped.
+    /// Ends the output, and reports the records that were not decoded, and the jobs that were
+    /// acknowledged or rejected without being printed.
     pub(super) fn finish(mut self) -> io::Result<()> {
         self.progress.line.finish();
         let written = self.printer.finish(&mut self.out).and_then(|()| self.out.flush());

@@ -1,6 +1,5 @@
 //! The torture workload `groups`. Members of one consumer group read, commit what they read, stall,
-//! leave, crash and come back. A key is the number of a partition in the run's history. A zombie is
-//! a crashed member that commits its old positions after its session has expired.
+//! leave, crash and come back. A key is the number of a partition in the run's history.
 //!
 //! The *history* is the record of operations that is checked after the run. A *process* is one
 //! client in that history, and the `World` is the state that all workloads of the run share.
@@ -112,7 +111,8 @@ impl Member {
     }
 
     /// Reads and commits until the member ends. After some crashes it returns the membership, with
-    /// which a zombie then tries to commit.
+    /// which a *zombie* then tries to commit the member's old positions after its session has
+    /// expired.
     async fn run(mut self) -> Option<Membership> {
         let mut rng = self.world.new_rng(self.process);
         while !self.world.is_over() {
@@ -125,8 +125,8 @@ impl Member {
                 0 => {
                     let membership_state = self.consumer.membership().filter(|_| rng.chance(50));
                     if let Some(membership_state) = membership_state.clone() {
-                        // The zombie may still own these keys, so the history must show the
-                        // assignment.
+                        // The member may still own these keys when the zombie commits, so the
+                        // commit may succeed. The history must therefore show the assignment.
                         self.report(membership_state, None);
                     }
                     self.leave(false).await;

@@ -239,7 +239,9 @@ impl StagedFile {
         let blocks = bytes.start.next_multiple_of(BLOCK)..bytes.end / BLOCK * BLOCK;
         let mut at = bytes.start;
         while at < bytes.end {
-            // Partial blocks go through the page cache, so that no stored byte is written again.
+            // A direct write covers whole blocks, so for a partial first block it would have to
+            // write the bytes that the file already has there again. The partial blocks at both
+            // ends therefore go through the page cache.
             let is_aligned = is_direct && blocks.contains(&at);
             let end = match () {
                 () if is_aligned => blocks.end,

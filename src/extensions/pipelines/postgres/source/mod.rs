@@ -9,10 +9,8 @@
 //! rows.
 //!
 //! Sending a table's rows from a snapshot is called a *copy*. A table is *stale* while it waits for
-//! a new copy. The *runner* drives the source and commits its batches. An *attempt* lasts until the
-//! source returns an outage error, after which the runner opens it again. The *position* is the
-//! source's stored progress. Its *generation* is a random name that changes when the source starts
-//! anew, and a table's *label* is `schema.table`.
+//! a new copy. The *runner* drives the source and commits its batches. The *position* is the
+//! source's stored progress.
 
 mod alterations;
 mod definition;
@@ -214,7 +212,9 @@ impl Connector {
         Ok(findings)
     }
 
-    /// Opens the source, and brings its stored position in line with the tables as they are now.
+    /// Opens the source, and brings its stored position in line with the tables as they are now. A
+    /// table's *label* is `schema.table`. The position's *generation* is a random name that changes
+    /// when the source starts anew.
     async fn open_reader(
         &self,
         context: &Context,
@@ -246,8 +246,9 @@ impl Connector {
         {
             if !requests.is_for_all() {
                 // Before failing, the source records which tables it has captured. The user may now
-                // delete the pipeline, and a successor needs that record, which an earlier release
-                // did not write.
+                // delete the pipeline and create another, which must know that the topics have this
+                // one's rows. `prepare` records that too, but not if an earlier release last ran
+                // the pipeline.
                 let published = labels.iter().filter(|label| position.known.contains_key(*label));
                 let published = Vec::from_iter(published.cloned());
                 captures.note(&published, &position.generation).await?;
@@ -473,8 +474,8 @@ struct Reader {
     requests: RecopyRequests,
     /// The task that waits for another request or a new topic, and says which has come.
     next_request: Option<(Task, oneshot::Receiver<Result<String, Error>>)>,
-    /// Why the attempt ends after the last batch. The next one takes a snapshot of the stale
-    /// tables.
+    /// If set, the next read returns this text as an outage error. The runner then opens the source
+    /// again, which takes a snapshot of the stale tables.
     restart_cause: Option<String>,
     /// The last position that was handed to the runner, and when.
     returned_position: Option<Position>,
@@ -483,7 +484,7 @@ struct Reader {
     is_prepared: bool,
     snapshot: Option<Snapshot>,
     stream: Option<Stream>,
-    /// Looks for changes to partitions that the WAL omits.
+    /// Looks for changes that the WAL omits, such as attaching or detaching a table's partition.
     probe: Probe,
     /// The end of the WAL when the stream started. The source has not caught up before it.
     backlog_end: Lsn,
@@ -563,7 +564,9 @@ impl Reader {
                 && probe::unverified_changes(&self.source_context, &self.position).next().is_none()
                 && self.position.lsn >= Some(self.backlog_end);
             let records = events.into_records();
-            // Storing a position without records lets the server remove the WAL of other tables.
+            // The position is stored now and then even without records. Otherwise the slot would
+            // not advance while the captured tables are idle, and the server would keep all the WAL
+            // that other tables cause.
             let is_due = self.returned_at.elapsed() >= limits::IDLE_COMMIT_INTERVAL
                 && self.returned_position.as_ref() != Some(&self.position);
             let is_altered = self.position.alterations != self.stored_alterations;
@@ -606,8 +609,8 @@ impl Reader {
         }
     }
 
-    /// Fails if a table was dropped, renamed or unpublished, which the stream does not report. The
-    /// next attempt copies it again, or stops.
+    /// Fails if a table was dropped, renamed or unpublished, which the stream does not report. When
+    /// the runner opens the source again, it copies that table again, or stops.
     async fn verify_tables(&mut self) -> Result<(), Error> {
         let SourceContext { connection, tables, .. } = &self.source_context;
         let members = Publication::members(connection, &self.publication, tables).await?;
@@ -759,7 +762,8 @@ async fn monitor(
     tokio::join!(measure, beat);
 }
 
-/// A slot or publication name. Replication commands take no parameters, so it is validated.
+/// Reads a slot or publication name. Only plain characters are allowed, because replication
+/// commands take no parameters, so the name becomes part of their text.
 fn object_name(settings: &mut Settings, key: &'static str) -> Result<Option<String>, Error> {
     let is_valid = |name: &str| {
         (1..=IDENTIFIER_BYTES_MAX).contains(&name.len()) && name.chars().all(is_slot_char)

@@ -51,7 +51,7 @@ struct FaultCounts {
     has_first_fault: bool,
     /// Reports of lost responses that are held back until the first node fault is announced, so
     /// that runs with the same `--seed` begin with the same output. The wait is short, because the
-    /// first lost response makes that fault happen sooner.
+    /// first lost response ends the pause before that fault (see `wait_for_first_use`).
     deferred_lines: Vec<String>,
     /// Whether the application has ever connected to a node.
     has_connected: bool,

@@ -32,8 +32,8 @@ pub(super) struct Lines<'a> {
     warned_of_quote: bool,
     /// Whether a warning of a schema's encoder was printed.
     warned_of_field: bool,
-    /// Whether a timestamp in the wrong unit was reported. It starts as true if the settings give a
-    /// timestamp.
+    /// Whether a timestamp in the wrong unit was reported. It starts as true if the settings give
+    /// one timestamp for all records, because that one is checked before any input is read.
     warned_of_timestamp: bool,
     /// The number of records that had no key delimiter.
     without_key: usize,

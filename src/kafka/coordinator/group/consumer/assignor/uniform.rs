@@ -127,8 +127,9 @@ impl AssignmentBuilder {
         self.loads[member] = load;
     }
 
-    /// Unassigns what exceeds each member's share, so that no partition moves twice. All members
-    /// must have the same subscription. The larger shares go to the most loaded members.
+    /// Unassigns what exceeds each member's share, so that `assign_unowned` gives those partitions
+    /// straight to their final owners. All members must have the same subscription. With 10
+    /// partitions and 3 members, the shares are 4, 3 and 3, and the most loaded member gets the 4.
     fn unassign_excess(&mut self) {
         let partitions: usize = self.owners.iter().map(Vec::len).sum();
         let share = partitions / self.loads.len();
