@@ -3,10 +3,8 @@
 //! change.
 //!
 //! A *restore point* (or *point*) is a state of the cluster that is saved in the bucket. One node,
-//! the *keeper*, coordinates it. A partition's *cut* is its offsets in the point. Its *tier* is
-//! what tiering has uploaded, and a *snapshot* is an uploaded copy of records that the tier lacks.
-//!
-//! A *hold* pauses a partition's compaction between the poll of its offsets and the upload.
+//! the *keeper*, coordinates it. A partition's *cut* is its offsets in the point. A *snapshot* is
+//! an uploaded copy of records that tiering has not uploaded.
 
 use super::change::PartitionTier;
 use super::jobs::{Outcome, UploadResult, UploadStarted};
@@ -96,7 +94,8 @@ fn error_with_partition(tiering: &Tiering, led_partition: LedPartition, error: &
 }
 
 impl RestorePoints {
-    /// Returns the current offsets of these partitions. If `point` is given, their records stay
+    /// Returns the current offsets of these partitions. If `point` is given, each partition that
+    /// needs a snapshot gets a *hold*, which pauses its compaction so that its records stay
     /// available for [`Self::save`]. May wait for the disk.
     pub fn poll_offsets(
         &self,
@@ -282,8 +281,8 @@ async fn save_partition(
             if follows_loss {
                 purlin_base::error!(partition = %partition.topic_partition(), "the log lacks records of its snapshot");
             }
-            // The partition learns of its previous snapshot before the new one is taken, because a
-            // corrupt range of the log may make taking the new one fail.
+            // The partition repairs corrupt local records from its snapshot. It is given the
+            // previous snapshot now, because such records may make taking the new one fail.
             partition.restore_point.set_snapshot(
                 led_partition.epoch,
                 tier.home.cluster,

@@ -81,7 +81,9 @@ impl RecoveryElector {
         Ok(())
     }
 
-    /// Runs an operator's unclean election. The most complete log wins wherever one is reported.
+    /// Runs an operator's unclean election. In each partition whose replicas have reported their
+    /// logs, the most complete one is elected first. The plain `ElectLeaders` command then handles
+    /// the other partitions.
     pub(super) async fn force(&self, command: ElectLeaders) -> Result<ProposalResult, Error> {
         let named: Option<BTreeSet<_>> = (command.partitions.as_ref()).map(|partitions| {
             partitions.iter().map(|(topic, index)| (topic.as_str(), *index)).collect_tree()

@@ -262,17 +262,18 @@ impl Flusher {
         self.schedule(target, 0, false);
     }
 
-    /// As [`Self::request`], for a log that has `bytes` to flush. `can_wait` says that the commit
-    /// waits for followers too. A small flush may then be delayed to share a sync, but only if it
-    /// is requested inside `batch_flushes`.
+    /// As [`Self::request`], for a log that has `bytes` to flush. `can_wait` is set by a leader
+    /// whose records are committed only once its followers have them too, so that a short delay of
+    /// its own flush adds no latency. A small flush may then be delayed to share a sync, but only
+    /// if it is requested inside `batch_flushes`.
     pub fn schedule(&self, target: Arc<dyn FlushTarget>, bytes: u64, can_wait: bool) {
         if !batching::hold(self, &target, bytes, can_wait) {
             self.enqueue([(&target, bytes)].into_iter(), false);
         }
     }
 
-    /// Records whether a leader's flush ended after those of its followers. This tunes how long
-    /// such flushes are delayed.
+    /// Records whether a leader's flush ended after those of its followers. If a delayed flush ends
+    /// last, the delay has held up the commit, and is shortened.
     pub fn note_leader_flush(&self, was_last: bool) {
         self.0.0.delay.note_leader(was_last);
     }
@@ -455,7 +456,8 @@ impl FlusherState {
             }
         }
         drop(queue);
-        // The other threads may have ended before a stream's last flush was queued for them.
+        // The flusher has stopped. A stream's last flush may have been queued for the ordinary
+        // threads after they ended, so this thread does their work.
         self.serve();
     }
 

@@ -103,9 +103,10 @@ impl RepairJob {
                 );
             }
             if !overlaps {
-                // Offsets before the log start get a filler instead of a gap. A rebuild of producer
-                // state would take a gap for compaction, and wrongly assume that no marker or last
-                // batch of a producer is missing there.
+                // The hole's offsets before the log start are not fetched, and get a filler. It
+                // tells a later rebuild of the producer state that markers and producers' last
+                // batches may be missing there. A plain offset gap would look like the work of
+                // compaction, which keeps those.
                 let deleted = self.written_upto..base.min(self.deleted_upto);
                 if !deleted.is_empty() {
                     self.write(&filler(deleted, header.leader_epoch))
@@ -116,8 +117,9 @@ impl RepairJob {
                     self.epochs.push((header.leader_epoch, base));
                 }
                 (self.written_upto, self.filler_epoch) = (next, header.leader_epoch);
-                // Any transactional batch forces a rebuild of the transaction index, because the
-                // peer's compaction may have dropped an aborted transaction along with its records.
+                // Any transactional batch forces a rebuild of the transaction index. The peer's
+                // compaction may have removed an aborted transaction with its records, which this
+                // replica's index still lists.
                 self.has_transactions |= header.is_control() || header.is_transactional();
             }
             self.wanted.start = next;
@@ -221,7 +223,8 @@ impl Repairer<'_> {
     /// Puts a repaired segment in place, after [`RepairJob::copy_rest`].
     pub fn finish_repair(&mut self, mut job: RepairJob) -> Result<(), Error> {
         let segment_index = self.editor().index_if_unchanged(&job.source, &job.rewrites)?;
-        // Producer state that was replayed across the hole lacks its batches.
+        // If the producer state was rebuilt by reading the log from below the hole's end, it may
+        // lack the hole's batches, and must be rebuilt again.
         let must_rebuild =
             job.has_transactions || self.txn_provenance.was_replayed_below(job.hole.offsets.end);
         if must_rebuild {
@@ -242,7 +245,9 @@ impl Repairer<'_> {
             self.epochs.record_repaired_range(*epoch, self.segments.start().max(*start)..end);
         }
         if !has_empty_epoch {
-            // An epoch that was only assumed for the hole may have been pushed to the log end.
+            // The log may have assumed too new an epoch for the hole's offsets.
+            // `record_repaired_range` moves the start of that epoch behind the repaired batches. If
+            // that is the log end, the epoch has no batch and is removed.
             self.epochs.truncate_from_end(self.segments.end());
         }
         if !job.wanted.is_empty() {

@@ -118,7 +118,8 @@ impl Log {
     fn drop_all(&mut self, offset: Offset, snapshot: &[u8]) -> Result<(), Error> {
         self.dir.change_durable_offsets(|_| None)?;
         self.dir.shared.epoch_starts.remove_from(self.dir.partition_id, Offset::ZERO)?;
-        // The snapshots go first, or a crash could leave producers whose batches are gone.
+        // The producer snapshots are removed first. Otherwise recovery after a crash could load the
+        // state of producers whose batches are gone.
         self.dir.remove_snapshots(|_| true)?;
         self.dir.sync()?;
         let first = self.segments.front().map(Segment::base);
@@ -127,8 +128,9 @@ impl Log {
         }
         let rows = producers::decode(snapshot).unwrap_or_default();
         let path = path_of(&self.dir, offset, FileKind::Snapshot);
-        // The snapshot is saved before the old segments go, because no leader sends it again to a
-        // log that starts here.
+        // The new producer snapshot is saved before the old segments are deleted. A crash in the
+        // opposite order would leave a log that starts at `offset` without producer state, and the
+        // leader sends no snapshot to a follower that already starts there.
         let save_snapshot = |log: &Self| match rows.is_empty() {
             true => Ok(()),
             false => replace_small(&*log.dir.disk, &path, snapshot).map_err(Error::io(&path)),
@@ -214,9 +216,10 @@ impl Segments {
     ) -> Result<(u64, Offset), Error> {
         let segment = &self[segment_index];
         Ok(match self.item_at(segment_index, offset, ledger)? {
-            // `offset` lies in a gap before this batch. The log may end inside the gap only up to
-            // `compacted`. Above that it must end with its last remaining batch, or the follower
-            // would skip records.
+            // `offset` lies in a gap before this batch. Below `compacted`, compaction has made the
+            // gap, and the log may end inside it. Above that, the leader may have records in the
+            // gap. The log then ends with its last remaining batch, so that this follower fetches
+            // them.
             Some(Item::Batch { position, header }) if header.base_offset > offset => {
                 (position, end_offset_before(segment, position)?.max(compacted).min(offset))
             }

@@ -8,8 +8,6 @@
 //! A hole is a range of a segment without intact batches. To quarantine bytes is to save a copy for
 //! the operator. The recovery checkpoint (`resume`) holds the state at an offset inside a segment.
 //! The `evidence` is what is known from outside the segments, such as how far the log was flushed.
-//! To *isolate* a hole is to write a placeholder header over it, which keeps its offsets until it
-//! is repaired.
 
 use super::epoch_reader::EpochReader;
 use super::hints::Redundancy;
@@ -59,8 +57,9 @@ impl Recovery {
                 purlin_base::warn!(%error, "the end of a segment cannot be read");
             }
         }
-        // Recovery may resume at the checkpoint even if this segment's transaction index failed its
-        // check, because the checkpoint has its own checksum of the aborted transactions before it.
+        // Recovery may resume at the recovery checkpoint even if this segment's transaction index
+        // failed its check, because that checkpoint has its own checksum of the aborted
+        // transactions before it.
         let may_resume = self.hints.flushed_checkpoint.is_some() && unclean == Some(first);
         let resume = if may_resume { self.read_recovery_checkpoint(first)? } else { None };
         let from = resume.as_ref().map_or(base, |resume| resume.cursor.1);
@@ -105,8 +104,9 @@ impl Recovery {
             return Ok(());
         }
         if self.log.dir.partition_id.is_none() {
-            // A log without a partition id is the metadata log. Any read error fails it, because no
-            // background scan would notice when the error has gone.
+            // A log without a partition id is the metadata log. Any read error fails its recovery,
+            // because no background scan checks this log, so nothing would find that the bytes have
+            // become readable again.
             let check = |segment: &Segment| segment.files.bad_blocks.check().map_err(segment.io());
             return self.log.segments.iter().try_for_each(check);
         }
@@ -115,7 +115,8 @@ impl Recovery {
             let segment_index = self.log.segments.index_of(segment_hole.base);
             let segment = &self.log.segments[segment_index];
             let bytes = segment_hole.hole.bytes.start..segment.size;
-            // Skipping a hole rewrites its whole segment.
+            // Skipping a hole rewrites its whole segment, so an unreadable block anywhere in that
+            // segment would be lost.
             if matches!(action, Action::Skip(_)) || segment.files.bad_blocks.overlaps(&bytes) {
                 segment.files.bad_blocks.check().map_err(segment.io())?;
             }
@@ -181,7 +182,8 @@ impl Recovery {
     }
 
     /// Carries out the plan's actions, last first, because skipping a hole moves the bytes after
-    /// it.
+    /// it. `Isolate` writes a placeholder header over a hole, which keeps its offsets until it is
+    /// repaired.
     fn apply_plan(&mut self, plan: &Plan) -> Result<(), Error> {
         for (segment_hole, action) in plan.actions.iter().rev() {
             let SegmentHole { base, hole, .. } = segment_hole;

@@ -30,8 +30,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// With `--exit-at-end`: how long a broker holds a fetch that finds nothing. The records are there
-/// already, and the pipeline's other fetches queue behind it on the same connection.
+/// With `--exit-at-end`: how long a broker holds a fetch that finds nothing. The wait is short,
+/// because all records that the run needs exist already, and a held fetch delays the pipeline's
+/// other fetches on the same connection.
 const END_FETCH_WAIT_MS: u64 = 10;
 
 /// An offset for each topic and partition.
@@ -195,8 +196,9 @@ impl Reader {
         }
     }
 
-    /// Fails if a topic was recreated, or has new partitions. The consumer fetches by this same
-    /// metadata, so no record of a recreated topic gets past here.
+    /// Fails if a topic was recreated, or has new partitions. The consumer fetches by the same
+    /// cached metadata. So if it has read a record of a recreated topic, this check sees the new
+    /// topic id and fails before the caller uses the record.
     pub(super) fn check_topics(&self) -> Result<(), Error> {
         for (name, (id, count)) in &self.topics {
             let change = match self.cluster.topic(name) {
@@ -517,8 +519,9 @@ pub(super) async fn find_ends(
     ends_after(cluster, topic, &starts).await
 }
 
-/// The high watermarks of the partitions that are not empty. They are used instead of the last
-/// stable offsets, because a transaction that has just committed may not have its markers yet.
+/// The high watermarks of the partitions that are not empty. The last stable offsets would not do:
+/// a transaction that has just committed may not have its markers yet, so they could lie before its
+/// records, and a pipeline that stops there would miss those.
 pub(super) async fn ends_after(
     cluster: &Cluster,
     topic: &str,

@@ -103,7 +103,9 @@ impl Protobuf {
     }
 
     /// Refuses the message at `path` (see `message`) if Confluent's Java client would take that
-    /// path for another message. That client does not count the entry messages that maps imply.
+    /// path for another message. Each map field implies a nested entry message, which that client
+    /// does not count. A nested message that follows one map field thus has index 1, but 0 for
+    /// Java.
     pub(super) fn check_path(&self, path: &[u32]) -> Result<(), Error> {
         let message = self.message(path)?;
         if self.layout.java_agrees(&self.file, path, &message) {

@@ -394,9 +394,9 @@ fn internal_contents(topic: &str) -> Option<&'static str> {
 
 /// Runs a deletion that may include unsaved records. Those are not yet uploaded to the bucket, so
 /// their deletion cannot be undone. A user at a terminal is asked first, unless the reviewed
-/// `assessment` already warned of them. Otherwise they are deleted with a warning. `delete(true)`
-/// refuses to delete unsaved records. `delete` returns its outcome, and describes any that it
-/// found.
+/// `assessment` already warned of them. Otherwise they are deleted with a warning. The callback
+/// `delete` refuses to delete unsaved records if its argument is true. It returns its outcome, and
+/// a description of the unsaved records if there were any.
 async fn delete_checking_unsaved<T>(
     confirm: &Confirm,
     assessment: &Assessment,

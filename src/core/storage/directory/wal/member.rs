@@ -174,8 +174,9 @@ impl WalMember {
         self.note_sync(unsynced, result)
     }
 
-    /// Fails if an earlier sync failed while records are durable only in the write-ahead log. A
-    /// later sync could not be trusted to put them into the segment.
+    /// Fails if an earlier sync failed while records are durable only in the write-ahead log. After
+    /// a failed sync Linux marks the pages clean, so a later sync could succeed without storing
+    /// those records in the segment.
     fn check_no_failed_sync(&self) -> io::Result<()> {
         match self.failure.get() {
             Some((kind, why)) if self.unsynced_from().is_some() => {

@@ -1,4 +1,4 @@
-//! The stored position of the PostgreSQL source, which first *copies* each table from a snapshot,
+//! The stored position of the PostgreSQL source, which first *copies* each table's existing rows,
 //! and then streams its changes from a replication slot.
 //!
 //! Invariant: the topic holds exactly the rows that `copied` and `copying` name, as they were at
@@ -59,9 +59,9 @@ pub(super) struct Position {
     /// If the transaction after `lsn` is published only in part, its last published change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) transaction: Option<Sequence>,
-    /// The OIDs of the tables whose snapshot is complete.
+    /// The OIDs of the tables whose copy is complete.
     pub(super) copied: BTreeSet<u32>,
-    /// The table whose snapshot is in progress.
+    /// The table whose copy is in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) copying: Option<CopyProgress>,
     /// Every table whose rows were ever published to the topic, by label. A table stays here when
@@ -73,7 +73,9 @@ pub(super) struct Position {
     #[serde(default)]
     checks_columns: bool,
     /// The id of the oldest transaction that was running when the catalog was last read. It is set
-    /// only if a table is partitioned.
+    /// only if a table is partitioned. A row with an older transaction id existed before any change
+    /// that the next reading finds. It shows, for example, that a partition with a new file was not
+    /// truncated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) horizon: Option<u32>,
     /// The tables' definitions. They are stored under their own keys, which [`Self::changes`]
@@ -128,8 +130,8 @@ impl PublishedTable {
 pub(super) enum PublicationGap {
     /// The table was out of the publication for a while.
     Absence,
-    /// The publication's options were set. The catalog does not show whether they ever had other
-    /// values.
+    /// The publication's options were set. They may have excluded some kinds of change for a while,
+    /// which the catalog does not show, because it has only their current values.
     Options,
 }
 
@@ -137,13 +139,14 @@ pub(super) enum PublicationGap {
 /// theirs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Sequence {
-    /// The LSN of the transaction's commit, or of the snapshot.
+    /// The LSN of the transaction's commit. For a copied row, it is the LSN of the database
+    /// snapshot that the row was read from.
     pub(super) commit: Lsn,
-    /// The count of changes in the transaction, including this one; 0 in a snapshot.
+    /// The count of changes in the transaction, including this one; 0 for a copied row.
     pub(super) change: u64,
 }
 
-/// The progress of a table's snapshot, which is read in key order.
+/// The progress of a table's copy, which reads the rows in key order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct CopyProgress {
     /// The table's OID.
@@ -164,7 +167,7 @@ pub(super) struct CopyProgress {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_repeat: bool,
     /// Whether the topic may have had some of the rows before this copy, and the source cannot tell
-    /// which.
+    /// which. The copied rows then get the header `Repetition::Doubtful`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_doubtful: bool,
 }
@@ -257,18 +260,18 @@ impl Position {
         is_new
     }
 
-    /// The progress of this table's snapshot, if it is in progress.
+    /// The progress of this table's copy, if it is in progress.
     pub(super) fn copying(&self, table: u32) -> Option<&CopyProgress> {
         self.copying.as_ref().filter(|copying| copying.table == table)
     }
 
-    /// Makes the table's snapshot start anew.
+    /// Makes the table's copy start anew.
     pub(super) fn reset(&mut self, table: u32) {
         self.copied.remove(&table);
         self.copying.take_if(|copying| copying.table == table);
     }
 
-    /// Drops the progress of the snapshot of the table `label`, which cannot resume.
+    /// Drops the progress of the copy of the table `label`, which cannot resume.
     pub(super) fn abandon_copy(&mut self, label: &str) {
         if let Some(copying) = self.copying.take().filter(|copying| copying.is_repeat) {
             self.copied.insert(copying.table);

@@ -38,7 +38,8 @@ pub enum Error {
 enum FilterOutcome {
     Match,
     Miss,
-    /// The filter failed on the record. Only the first failure of a response carries its cause.
+    /// The filter failed on the record. The text is the cause, which the child process sends only
+    /// for the first failure in each of its responses.
     Failed(String),
 }
 

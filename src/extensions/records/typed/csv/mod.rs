@@ -74,8 +74,8 @@ pub struct Reader {
     warnings: Warnings,
     /// The error message for a row that is not valid in the file's encoding.
     encoding_error: String,
-    /// The buffer for the rows' JSON. Rows share one allocation, because freeing each on another
-    /// thread would be slow.
+    /// The buffer for the rows' JSON. Rows share one allocation, because the caller may pass them
+    /// to another thread, and freeing one allocation per row there would be slow.
     buffer: BytesMut,
 }
 

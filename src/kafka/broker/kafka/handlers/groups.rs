@@ -86,8 +86,8 @@ pub(super) async fn send_request<T>(
     extract: impl FnOnce(Response) -> Option<T>,
 ) -> Result<T, ErrorCode> {
     if read_only::is_without_quorum(broker) {
-        // This node is cut off from the metadata quorum, whose side may already have another
-        // coordinator for the group.
+        // This node is cut off from the metadata quorum. The nodes that still have the quorum may
+        // already have chosen another coordinator for the group.
         return Err(ErrorCode::NotCoordinator);
     }
     let addition = match &request {

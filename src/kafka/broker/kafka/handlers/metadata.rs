@@ -48,8 +48,8 @@ pub(in crate::kafka) async fn handle(
     call: &Call,
     request: MetadataRequest,
 ) -> MetadataResponse {
-    // The timeout runs from the request's arrival, and so includes any wait for memory. If it began
-    // here, each of a connection's queued requests would add a full wait.
+    // `SUSPECTED_LEADER_WAIT` runs from the request's arrival, and so includes any wait for memory.
+    // If it began here, three requests queued on one connection would wait three times as long.
     let timeout = SUSPECTED_LEADER_WAIT.saturating_sub(call.received_at.elapsed());
     crate::kafka::read_only::wait_for_outage_decision(broker, call).await;
     let context = &broker.context;
@@ -107,8 +107,9 @@ fn has_leader_among(topics: &[MetadataResponseTopic], nodes: &BTreeSet<NodeId>) 
     !nodes.is_empty() && partitions.any(|partition| nodes.contains(&partition.leader_id))
 }
 
-/// Whether only unknown topics were requested. A read-only node then omits itself, so that the
-/// client asks brokers with newer metadata.
+/// Whether every requested topic gets an error, such as being unknown. The topics may exist in
+/// newer metadata than this node has. A node in read-only mode then sends the ordinary broker list,
+/// which omits an isolated node, so that the client asks other brokers.
 fn is_all_unknown(topics: &[MetadataResponseTopic]) -> bool {
     !topics.is_empty() && topics.iter().all(|topic| topic.error_code.is_err())
 }

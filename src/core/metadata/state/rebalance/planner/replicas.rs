@@ -203,8 +203,8 @@ impl CountBalancer for WorkingLayout<'_> {
                 }
             }
         }
-        // A replica of the `ideal` size is preferred, because moving such replicas evens out the
-        // two nodes' bytes together with their counts.
+        // A replica of the `ideal` size is preferred. If `from` has 4 replicas and 40 GB more than
+        // `to`, that is 10 GB: two such moves make both the counts and the bytes equal.
         let gap = self.held.excess(None, from) - self.held.excess(None, to);
         let surplus = (gap / self.held.unit).max(2).cast_unsigned();
         let ideal = self.weight(from).saturating_sub(self.weight(to)) / surplus;
