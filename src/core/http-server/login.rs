@@ -14,8 +14,9 @@ use std::sync::Arc;
 /// is large.
 const TOKEN_BYTES_MAX: usize = 48 * 1024;
 
-/// Gives the node's access rules. It gives `None` until a restarted node has replayed its log,
-/// because the old rules may still have a deleted user.
+/// Gives the node's access rules. It gives `None` until a restarted node has replayed its metadata
+/// log, because the rules from partway through the replay could let in a user who has since been
+/// deleted.
 pub type CurrentRules<'a> = &'a (dyn Fn() -> Option<Arc<Rules>> + Sync);
 
 /// Why the sender of a request was not accepted.
@@ -51,7 +52,8 @@ enum Validity {
     /// The login ends when its token or certificate expires, in milliseconds since 1970.
     Until(i64),
     /// The login holds until its user is deleted. The value is the access rules at the time of the
-    /// login, which later rules are compared with.
+    /// login. `check` compares the current rules with them, to learn whether the user has existed
+    /// ever since.
     Password(Arc<Rules>),
 }
 

@@ -2,9 +2,9 @@
 //!
 //! A cluster writes under its own *prefix* in the bucket. Before a node writes, it must find the
 //! *marker*, an object that shows that all nodes reach the same bucket, and verify the *claim*, a
-//! random number that marks this cluster as the writer. If another copy of the cluster has written
-//! there, the node is *fenced*. It then writes only a *dispute*, which asks that copy to delete
-//! nothing.
+//! random number that marks this cluster as the writer. If another copy of the cluster, such as one
+//! started from clones of its disks, has written there, the node is *fenced*. It then writes only a
+//! *dispute*, an object that asks that copy to delete nothing.
 
 use super::handle::TaskSettings;
 use super::service::BucketAccess;
@@ -146,7 +146,8 @@ impl Tiering {
             }
             let applied = image.applied_count();
             drop(image);
-            // The pause grows with the work, so that passes over all topics take little CPU.
+            // `reconcile` passes over all topics. The pause is at least 20 times as long as that
+            // took, so that the passes use at most about 5% of a core.
             sleep(Duration::from_millis(CHECK_INTERVAL_MS / 5).max(started_at.elapsed() * 20))
                 .await;
             self.metadata.changed(applied, Duration::from_millis(BACKOFF_MS_MAX)).await;
@@ -208,7 +209,8 @@ impl Tiering {
         let statics = self.host.statics();
         for topic in image.topics() {
             let config = image.tier_config(topic, self.host.node, &statics);
-            // This is the mark of a restore that is filling the topic, not the bucket's marker.
+            // Here `marker` is the topic's config `purlin.restore`. It begins with `ATTACH_MARKER`
+            // while the topic is being restored from the bucket, and nothing is uploaded meanwhile.
             let marker = || image.running_restore(&topic.name).unwrap_or_default();
             if (config.is_none() && !topic.has_tier()) || marker().starts_with(ATTACH_MARKER) {
                 continue;
@@ -341,8 +343,8 @@ impl Tiering {
         let cluster = self.metadata.image().bucket_prefix();
         let name = format!("{cluster}/owner");
         // If the bucket is a local directory, other users of the machine are kept out of the
-        // prefix. That is done here, and not only on a write, so that it also protects an idle
-        // cluster's old objects.
+        // prefix. Each write restricts the directory's permissions too, but a cluster that writes
+        // nothing would leave the objects that are already there readable.
         store.bucket().close_to_others(&cluster.to_string()).await;
         if store.get(&name).await?.is_some() {
             return Ok(());

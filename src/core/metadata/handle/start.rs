@@ -30,8 +30,9 @@ pub async fn start(options: MetadataOptions) -> Result<Handle, Error> {
 }
 
 /// As [`start`], but the member [is paused](super::Migration::is_paused) if its state needs a
-/// migration, or if `is_directory_old` says that its data directory does. The future is boxed, so
-/// that it is compiled in this crate instead of the caller's.
+/// migration, or if `is_directory_old` says that its data directory does. The future is boxed so
+/// that its code is compiled in this crate. An unboxed future is compiled in the crate that awaits
+/// it.
 pub fn start_node(
     options: MetadataOptions,
     is_directory_old: bool,

@@ -139,7 +139,8 @@ pub trait Notices: Send + Sync + fmt::Debug {
     fn recovery_point_lowered(&self, _partition: &TopicPartition) {}
 
     /// The leader holds back its high watermark until the metadata has recorded the new value,
-    /// because the logs alone would not prove that commit: see [`Partition::commits`].
+    /// because no log would show a later election that these records were committed. That is so,
+    /// for example, if they are of an older leader epoch: see [`Partition::commits`].
     fn commit_withheld(&self, _partition: &TopicPartition, _topic_id: TopicId) {}
 }
 
@@ -168,7 +169,7 @@ pub struct Partition {
     pub restore_point: restore_point::RestorePoint,
     /// The offset from which share groups still need this partition's dead letters.
     pub dead_letter_bound: dead_letters::DeadLetterBound,
-    /// The log start of the partition that this one copies, if it is a copy.
+    /// If this partition mirrors one in another cluster, the log start of that partition.
     pub upstream_start: upstream_start::UpstreamStart,
     /// The number of compaction rounds that have ended since the replica was opened.
     compactions: AtomicU64,

@@ -257,9 +257,10 @@ impl Repairer<'_> {
         self.editor().prune_corruption_ledger()
     }
 
-    /// Rebuilds the indexes and producer state of a scrubbed segment where they are wrong. If an
-    /// earlier error has gone (`is_readable_again`), they may all lack the batches that could not
-    /// be read.
+    /// Rebuilds the indexes and producer state of a scrubbed segment where they are wrong.
+    /// `is_readable_again` says that the segment had a hole or an unreadable block, and that this
+    /// scrub found none. The indexes and the producer state may then have been built without the
+    /// batches in that range.
     fn rebuild_derived_state(
         &mut self,
         segment_index: usize,
@@ -333,8 +334,9 @@ impl Editor<'_> {
         )?;
         self.begin_rewrite()?;
         if bytes.is_empty() && from > base {
-            // The hole has no bytes, so whole segments may be missing. Their batches would not fit
-            // into this segment, so the hole gets a new one.
+            // The hole has offsets but no bytes, so the files of whole segments after this one may
+            // be missing. The batches that a repair fetches for the hole might not fit into this
+            // segment, so the hole gets a segment of its own.
             self.finish_replacement()?;
             (segment_index, bytes) = (segment_index + 1, 0..0);
             self.insert_segment(segment_index, from)?;
@@ -350,8 +352,9 @@ impl Editor<'_> {
         }
         segment.size = segment.size.max(bytes.end);
         segment.length = segment.length.max(segment.size);
-        // The sync is left to the next flush, because the system reports a write error to only one
-        // sync, and a sync here could take it from a running flush.
+        // The sync is left to the next flush. The system reports a failed write to only one sync of
+        // the file. If a sync here received that error, a running flush would succeed, and count
+        // lost bytes as durable.
         segment.dirty = true;
         Ok(())
     }
@@ -384,7 +387,9 @@ impl Segments {
     ) -> Result<Option<Item>, Error> {
         let segment = &self[segment_index];
         let seek = || {
-            // An index entry inside a hole must not hide the hole's start.
+            // If `offset` is in a known hole, the walk starts before the hole. The offset index may
+            // still point into the hole, and a walk from there would miss the placeholder at its
+            // start.
             let from = corruption.hole_at(offset).map_or(offset, |from| from.plus(-1));
             let start = segment.scan_start(from)?;
             Walker::at(&*segment.files.log()?, self.extent(segment_index), start)?

@@ -2,7 +2,9 @@
 //!
 //! Only the last segment of a log is appended to. The offset and time indexes are hints, so an
 //! entry is checked against its batch before it is used. An index that fails this check is marked
-//! as *suspect*. The *gap index* protects the base offsets of batches next to removed offsets.
+//! as *suspect*. A batch's checksum omits its base offset, which is normally checked against the
+//! neighbouring batch. Next to offsets that compaction has removed, that is impossible, so the *gap
+//! index* stores those base offsets a second time.
 
 use super::preallocation::preallocated_bytes_max;
 use super::segment_index::{SegmentIndex, find_written};
@@ -447,14 +449,15 @@ impl Segment {
     }
 
     /// Queues `bytes` in the write stage, a buffer in memory that is written to the file later. If
-    /// the file's reserved disk space has run out, it first reserves as much again as the segment
-    /// has. `is_cached` asks for the later write to go through the page cache. Returns whether the
-    /// bytes were queued.
+    /// the file's reserved disk space has run out, it first reserves more: about the segment's
+    /// current size, within `RESERVED_BYTES_MIN` and `SEGMENT_AHEAD_BYTES_MAX`, and none ahead
+    /// beyond `segment_bytes`. `is_cached` asks for the later write to go through the page cache.
+    /// Returns whether the bytes were queued.
     pub(crate) fn queue(&mut self, bytes: &Bytes, segment_bytes: u64, is_cached: bool) -> bool {
         let Some(file) = self.files.pinned() else { return false };
         let end = self.size + bytes.len() as u64;
-        // A small write is deferred if the file's descriptor is closed and the disk has ample
-        // space, because it is not worth reopening the file to reserve space.
+        // If the file's descriptor is closed and the disk has ample space, a few bytes are queued
+        // without reserved space (`is_deferred`). Reserving it would mean reopening the file.
         let is_deferred = file.can_defer(bytes.len() as u64) && self.files.has_ample_space();
         if !is_deferred && file.lacks_space_for(end) {
             let ahead = end.clamp(RESERVED_BYTES_MIN, SEGMENT_AHEAD_BYTES_MAX);

@@ -24,9 +24,10 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 impl Protobuf {
-    /// Finds the message type that the body's path of indexes selects. Java clients may number
-    /// nested messages differently from other clients. Java's reading is used only if the payload
-    /// fits it and does not fit the usual one.
+    /// Finds the message type that the body's path of indexes selects. A `map` field implies a
+    /// nested message, which Java clients do not count when they number nested messages, while
+    /// other clients do. Java's reading is used only if the payload fits it and does not fit the
+    /// usual one.
     fn resolve_message_type(
         &self,
         body: &Body<'_>,

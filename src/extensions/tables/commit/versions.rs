@@ -117,7 +117,8 @@ impl Versions {
     async fn has_base(&self) -> Result<bool, Error> {
         let Some(base) = &self.base else { return Ok(true) };
         let url = self.url(base.number);
-        // A file that was restored from a copy has another tag, so the content is compared too.
+        // If the directory was restored from a backup, the same file has a new tag. The base
+        // therefore also counts as stored if the content is the same.
         Ok(self.store.version(&url).await?.as_ref() == Some(&base.tag)
             || self.store.find(&url).await?.is_some_and(|(content, _)| content == base.content))
     }
@@ -188,8 +189,8 @@ impl Versions {
     pub(crate) async fn probe(&self, instance: &WriterInstance) -> Result<Option<i64>, Error> {
         let url = format!("{}/{PROBE}", self.directory);
         let mut is_safe = false;
-        // The time is taken before the request, so that a delay cannot look like a clock that is
-        // ahead.
+        // The skew is `sent_ms` minus the store's time of the probe file. Read after the request,
+        // `sent_ms` would include the request's delay, and make this machine's clock seem ahead.
         let sent_ms = instance.clock_ms();
         let mut is_fresh = false;
         for _ in 0..PROBES {

@@ -86,9 +86,9 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    /// Deletes the files of the attempts that were not committed, and returns the last attempt.
-    /// They are deleted here because the table's maintenance would find them only after the
-    /// pipeline has taken a new epoch.
+    /// Deletes the files of the attempts that were not committed, and returns the last attempt. The
+    /// table's upkeep deletes only the unused files of earlier epochs, so these would otherwise
+    /// stay until the pipeline takes a new epoch.
     pub(super) async fn end(mut self, outcome: Outcome) -> Option<AttemptedCommit> {
         let id = self.last_attempt.as_ref().map(|last_attempt| last_attempt.position.commit());
         let needed = match id.and_then(|id| self.view.metadata().snapshot(id)) {
@@ -132,8 +132,9 @@ impl CommitTarget for Transaction<'_> {
     }
 
     fn reload(&mut self) -> Reply<'_, ()> {
-        // The cache of manifest formats is cleared. It is keyed by schema id, and the id of an
-        // uncommitted schema may now mean another schema.
+        // The cache of manifest formats is cleared. It is keyed by schema id, and a failed attempt
+        // may have cached a new schema under an id that another writer has since committed for a
+        // different one.
         *self.formats = Formats::default();
         self.view.reload()
     }
@@ -187,8 +188,9 @@ impl CommitTarget for Transaction<'_> {
                 Some(AttemptedCommit { position: to, schema: SchemaVersion::of(&metadata) });
             let attempt = self.view.commit(&updates, result).await?;
             // If a commit to another branch has taken this sequence number, Java's catalogs refuse
-            // the request as invalid instead of reporting a conflict. So a refusal counts as a lost
-            // race if the number has changed since the previous refusal.
+            // the request as invalid instead of reporting a conflict. If this attempt had another
+            // number than the previously refused one, other writers are committing. The refusal
+            // then counts as a lost race, so that it does not make the commit fail for good.
             let lost_sequence_number = matches!(attempt, Attempt::Refused(_))
                 && self
                     .refused_sequence

@@ -23,9 +23,11 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-/// The producer epochs that batches get. A copy of a batch can lose its producer id, and with epoch
-/// 0 such a copy could not be recognised. The last epochs are left for later runs to fence with,
-/// because the producer id changes after them.
+/// The producer epochs that batches get. A later run finds an interrupted batch by its producer id
+/// and epoch. A mirror or a restore removes the id, and leaves a trace of it only if the epoch is
+/// above 0 (see `strip_producer_id`), so epoch 0 is not used. The highest epochs are left for later
+/// runs to fence this one with, because the coordinator issues a new producer id once the epochs
+/// are used up.
 const BATCH_EPOCHS: RangeInclusive<i16> = 1..=32_000;
 
 /// The progress in one partition of the dead-letter topic.
@@ -100,7 +102,9 @@ impl Ledger {
 
     /// Reads the stored progress, by partition of the dead-letter topic.
     pub(super) async fn read(&self) -> Result<BTreeMap<i32, PartitionProgress>, Error> {
-        // Intents are read first, because a run saves its progress before it clears its intent.
+        // Intents are read first, because another run may be at work, and it saves its progress
+        // before it clears its intent. In the other order, this read could miss both, and take that
+        // batch's letters for unsent.
         let intents = self.read_intent_offsets(self.producer.is_some()).await?;
         let share_state =
             default_if_no_group(self.admin.share_state().partitions(&self.name, true).await)?;
@@ -205,8 +209,9 @@ impl Ledger {
         Ok(())
     }
 
-    /// Clears the intents with a commit. Deleting their group would not be fenced, and could remove
-    /// a later run's intents.
+    /// Clears the intents with a commit. The coordinator refuses that commit if a later run has
+    /// begun. It would not refuse a deletion of the group, which could thus remove the later run's
+    /// intents.
     pub(super) async fn close(mut self) -> Option<()> {
         self.producer.as_ref()?;
         let mut intents = self.read_intent_offsets(true).await.ok()?;

@@ -1,11 +1,6 @@
 //! The list of planted bugs. Each comment describes the wrong behaviour that its bug causes.
 //!
-//! The ELR is KIP-966's set of eligible leader replicas. A replica is *retained* if it stays in the
-//! ELR after a planned stop although the ISR still has its minimum size. A *history* is a sequence
-//! of committed metadata changes. A *horizon* is the offset below which compaction may drop
-//! tombstones and transaction markers. A *staged* batch is queued in memory for its segment. A
-//! *sealed* leader has stopped accepting writes for a planned change of leader. A *restore point*
-//! is a state of the cluster that is saved in the bucket.
+//! The ELR is KIP-966's set of eligible leader replicas.
 
 macro_rules! mutants {
     ($($(#[$doc:meta])* $name:ident,)*) => {
@@ -221,6 +216,7 @@ mutants! {
     ScrubReadErrorIgnored,
     /// A compacted segment is repaired from a peer that has compacted less.
     RepairMixesCompaction,
+    // The horizon is the offset below which compaction may drop tombstones and transaction markers.
     /// A replica that missed dropped tombstones or markers keeps its log.
     HorizonIgnored,
     /// An election after an outage ignores the log start of the other replicas.
@@ -255,6 +251,7 @@ mutants! {
     LiveObjectsSwept,
     /// A stream's flush hands its bytes to the device, and is acknowledged without a sync.
     StreamNotSynced,
+    // A staged batch is one that is queued in memory for its segment.
     /// A segment is synced without the batches that are queued for it.
     StagedNotSynced,
     /// Reads do not see the batches that are queued for a segment.
@@ -269,6 +266,8 @@ mutants! {
     StagedAcknowledged,
     /// A replica that stops by plan is not eligible, although its leader has no majority in sync.
     StoppedReplicaDropped,
+    // A replica is retained if it stays in the ELR after a planned stop, although the ISR still has
+    // its minimum size.
     /// A leader commits records that a retained replica lacks.
     RetainedNotAwaited,
     /// A leader waits for a retained replica for ever.
@@ -414,6 +413,7 @@ mutants! {
     LastVoterNotAwaited,
     /// A run that has met no leader records a clean stop of its own.
     StopRecordRenewed,
+    // A history is a sequence of committed metadata changes.
     /// Voters with different histories support each other.
     HistoriesNotCompared,
     /// A member of a working quorum yields to a leader of another history.
@@ -436,6 +436,7 @@ mutants! {
     MarkersCached,
     /// `write.caching` also applies to internal topics.
     InternalTopicsCached,
+    // A restore point is a state of the cluster that is saved in the bucket.
     /// Transactions commit while a restore point reads its offsets.
     PointDuringCommits,
     /// The cleaner goes on between a restore point's snapshot of offsets and its copy.
@@ -454,6 +455,7 @@ mutants! {
     TimeoutMovesLeader,
     /// A metadata entry replaces running leaders that its approved transfers do not name.
     ClearanceIgnored,
+    // A sealed leader has stopped accepting writes for a planned change of leader.
     /// A leader is sealed although its successor is far behind.
     SealedWhileBehind,
     /// A sealed leader acknowledges uncommitted records again after its pause.

@@ -142,7 +142,8 @@ impl State {
         self.brokers().map(|broker| broker.id).filter(|id| self.takes_replicas(*id)).collect_tree()
     }
 
-    /// Whether there is a usable node that the current layout does not include.
+    /// Whether there is a usable node that no rebalance has planned for yet, which is one that
+    /// `rebalancing.nodes` lacks.
     pub(super) fn has_new_nodes(&self) -> bool {
         self.partition_count() > 0 && !self.usable_nodes().is_subset(&self.rebalancing.nodes)
     }
@@ -182,8 +183,9 @@ impl State {
     }
 }
 
-/// Must be called before a topic is created. For the first topic, it marks the nodes so far as part
-/// of the layout, because nodes that joined an empty cluster need no rebalance.
+/// Must be called before a topic is created. For the first topic, it records the nodes so far as
+/// planned for. They joined an empty cluster, and would otherwise count as new nodes and start a
+/// needless rebalance.
 pub(in crate::state) fn note_first_topic(state: &mut State) {
     if state.topic_count() == 0 && !state.old_rules().has(OldRule::FirstNodesUnnoted) {
         // `served` has the nodes that have ever been unfenced.
@@ -257,8 +259,9 @@ fn reassign(
     reassignments::alter(state, command, delta)
 }
 
-/// Cancels the moves that are in flight. A move runs to its end instead if committed records depend
-/// on its new replicas.
+/// Cancels the moves that are in flight. Cancelling drops a move's new replicas. That is refused if
+/// too few replicas with all committed records would remain, or if a new replica leads and its
+/// successor may lack records. Such a move runs to its end.
 fn revert(state: &mut State, moves: &[Move], delta: &mut Delta) {
     let in_flight = moves.iter().filter(|planned_move| planned_move.is_in_flight(state));
     let partitions =

@@ -2,14 +2,8 @@
 //! leaders and members. Leaders follow the protocol of the real `Queue`, one step at a time, so
 //! that anything can happen between two steps.
 //!
-//! A *deposit* is a call that appends dead *letters*. It first searches for earlier copies from the
-//! *mark*, a stored position in the dead-letter topic. A *redrive* writes letters back to the log,
-//! and first stores the batch as its *intent*. A *receipt* is a lock of a worker without a session.
-//!
-//! A *job* is a record of the log, and the *job index* has the key hashes and delivery times of
-//! waiting jobs. A *letter* is the copy of a job that the group has given up on. It is *due* while
-//! the store says that it still has to be written. A *ticket* is a member's request that waits for
-//! the store.
+//! A *job* is a record of the log. A (dead) *letter* is the copy of a job that the group has given
+//! up on. A *deposit* is a call that appends letters to the dead-letter topic.
 
 mod receipts;
 
@@ -35,7 +29,8 @@ use std::ops::Range;
 
 const TOPIC: TopicId = TopicId([1; 16]);
 const DEAD_LETTERS: [TopicId; 2] = [TopicId([2; 16]), TopicId([3; 16])];
-/// The metadata that every page of the job index gets.
+/// The metadata that every page of the job index gets. That index has the key hashes and delivery
+/// times of waiting jobs.
 const PAGE_METADATA: pages::PageMetadata =
     pages::PageMetadata { leader_epoch: LeaderEpoch(0), seed: [0; 16], longest_delay: None };
 const MEMBERS: usize = 3;
@@ -75,19 +70,24 @@ pub(super) const RARE: [&str; 24] = [
 /// What a run can leave out, to show that it is needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Safeguard {
-    /// Letters at or after a stored mark are not deleted.
+    /// Letters at or after a stored *mark* are not deleted. The mark is a position in the
+    /// dead-letter topic, from which a deposit searches for letters that an earlier attempt has
+    /// already appended.
     Hold,
-    /// Before a deposit appends letters, it asks the store whether they are still due.
+    /// Before a deposit appends letters, it asks the store whether they are still *due*, which
+    /// means that they have yet to be written.
     Fence,
     /// Before a leader searches a former dead-letter topic for the last time, it stores the mark as
     /// sealed, which refuses further letters there.
     Seal,
-    /// A redrive's intent remembers the letters that were left out of its batch as invalid, because
-    /// earlier attempts included them.
+    /// A *redrive* writes letters back to the log, and first stores each batch as its *intent*. The
+    /// intent also lists the letters that were later left out as invalid, because an earlier
+    /// attempt that included them may have been written.
     OmittedLetters,
     /// Only the latest redrive can clear the intent.
     FencedClose,
-    /// A redrive fences a batch that it skips whole.
+    /// If a redrive skips all letters of a batch, it fences the batch's producer epoch, so that an
+    /// earlier attempt that is still on its way cannot be appended.
     FencedBatch,
     /// With key order, locks are stored, so that the next leader respects them.
     StoredLocks,
@@ -124,7 +124,8 @@ fn key() -> Key {
     Key { group: "workers".into(), topic: TOPIC, partition: PartitionIndex(0) }
 }
 
-/// The lock owner for a member's number. Numbers from `MEMBERS` on stand for holders of receipts.
+/// The lock owner for a member's number. Numbers from `MEMBERS` on stand for holders of *receipts*,
+/// which are the locks of workers that have no share session.
 fn owner(member: usize) -> Owner {
     if member >= MEMBERS {
         return Owner::receipt(Holder(member as u64));
@@ -132,7 +133,7 @@ fn owner(member: usize) -> Owner {
     Owner { member: member as u64, session: 1 + member as u64 }
 }
 
-/// A request that waits for a call to the store.
+/// A member's request that waits for a call to the store.
 enum Ticket {
     /// An acknowledgement by receipt.
     Receipt(PendingReceiptAck),
