@@ -187,8 +187,9 @@ impl<Io: AsyncRead + AsyncWrite + Unpin, In, Out> Transport<Io, In, Out> {
         }
     }
 
-    /// Sends pings and checks the timeouts. Silence counts only with `has_read_all_input`, so that
-    /// a pause of this process is not blamed on the other side.
+    /// Sends pings and checks the timeouts. An interval counts as silent only with
+    /// `has_read_all_input`. If this side was not reading, the other side's pings may be waiting in
+    /// the socket.
     fn poll_ping_timer(&mut self, cx: &mut Context<'_>, has_read_all_input: bool) {
         while self.ping_timer.as_mut().poll(cx).is_ready() {
             self.ping_timer.as_mut().reset(Instant::now() + PING_INTERVAL);

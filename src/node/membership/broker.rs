@@ -319,8 +319,9 @@ impl Broker {
     }
 
     fn build_heartbeat(&self) -> Heartbeat {
-        // A bad disk clears `ready` only while the node is unfenced. It must not keep a fenced node
-        // fenced, because the node may hold the only copy of a partition.
+        // A node with a bad disk reports that it is not `ready`, so that the controller demotes it.
+        // A fenced node does not report its bad disk, because the controller would then never
+        // unfence it, and it may hold the only copy of a partition.
         let is_disk_usable =
             self.disk_healthy.load(Ordering::Acquire) || !self.status.borrow().unfenced;
         Heartbeat {

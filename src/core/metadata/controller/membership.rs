@@ -343,8 +343,9 @@ async fn await_removal_replicated(proposer: &Proposer, ids: &BTreeSet<u64>) {
     }
 }
 
-/// Takes a node's vote away while it still runs. A removed node stops at once, and a quorum that
-/// depended on it could never change again. The leader goes on leading without a vote.
+/// Takes a node's vote away while it still runs. A node stops as soon as it is removed. If the
+/// remaining voters needed it for a majority, they could then not even commit the change that
+/// replaces it. If the node is the leader, it goes on leading without a vote.
 ///
 /// The node stays without a vote until the guard is dropped. `None` if no others took over in time.
 pub(super) async fn withdraw_vote(proposer: &Proposer, node: NodeId) -> Option<MutexGuard<'_, ()>> {

@@ -126,9 +126,10 @@ impl Responses<'_> {
             self.stopped_cleanly.contains(&id)
                 && (id == self.local_id || report(id).is_some_and(|report| !report.rolled_back))
         };
-        // A learner contradicts this voter if its last membership change differs and its log is
-        // later. The log end counts too, because a later leader may have committed a change that is
-        // older than this voter's last entry.
+        // A learner contradicts this voter if its last membership change differs, and either that
+        // change or its log end is later than this voter's last entry. The change alone is not
+        // enough to compare: it may be from an earlier term than this voter's last entry, and still
+        // have been committed by a later leader.
         let contradicts = |learner: &Learner| {
             let last = learner.last.filter(|_| !Mutant::OlderChangeIgnored.is_active());
             learner.change != self.change && learner.change.max(last) > self.last
@@ -186,9 +187,9 @@ impl VoteCheck {
 
 /// The facts by which a candidate decides whether to skip terms. If its directory is an old copy,
 /// it may have led the next terms already and forgotten that. Another member may hold entries of
-/// those terms, and Raft would mistake them for the candidate's new entries. Asking all voters does
-/// not rule that out, because the voters may have changed since. It is also possible if the
-/// candidate has followed or led since its start.
+/// those terms, and Raft would mistake them for the candidate's new entries. The candidate cannot
+/// rule that out by asking all voters that it knows, because the voters may have changed since the
+/// copy was made. Having followed or led since its start does not rule it out either.
 ///
 /// Skipping to a term that was never used keeps the old entries and the new ones apart.
 #[derive(Debug, Clone, Copy)]
@@ -216,14 +217,16 @@ impl TermSkip {
         }
         let current_term = self.vote.leader_id.term;
         // A candidate that repeats its own election does not skip again, because it has skipped
-        // already and terms are finite. A candidate that has yielded to another does skip again, or
-        // the two could stay in step.
+        // already and terms are finite. A candidate that has yielded to a rival does skip again. If
+        // each of the two went on by just one term, the one that cannot win could keep deposing the
+        // other.
         let is_retry = self.last_candidacy_term.is_some_and(|term| {
             term == current_term
                 || self.vote.leader_id == Vote::new(term + 1, self.local_id).leader_id
         });
         // The term is derived from the clock only in a cold start after a clean stop, and only if a
-        // member has not reported its term, because a wrong clock uses up many terms.
+        // member has not reported its term, because a wrong clock would make the candidate skip a
+        // large part of the 2^31 terms.
         let stop = self.stop.filter(|_| self.is_cold && self.misses_a_term);
         match stop.map(|stop| stop.fresh_term(now)) {
             Some(term) if term > current_term => Some(term),

@@ -42,8 +42,8 @@ pub struct Advance {
 pub enum Bound {
     /// The start of the whole log, local and remote.
     LogStart(Offset),
-    /// The compaction horizon, and a partition epoch. In that epoch, every replica had flushed up
-    /// to the horizon.
+    /// The compaction horizon, and the partition epoch in which the leader saw that every replica
+    /// had flushed up to it. The advance is skipped if that epoch has changed since.
     Horizon(Offset, PartitionEpoch),
     /// The start of the local log, with a timestamp that no record before it exceeds.
     LocalStart(Offset, TimestampMs),

@@ -17,8 +17,9 @@ use std::collections::BTreeMap;
 /// reach the same result. Changing this value therefore needs a new metadata version.
 pub(crate) const NODE_PARTITIONS_MAX: usize = 100_000;
 
-/// Up to this many new partitions, each topic of a request succeeds or fails by itself. Kafka
-/// refuses every larger CreateTopics as a whole.
+/// If a request asks for at most this many new partitions in all, each of its topics succeeds or
+/// fails by itself. A larger request is refused as a whole if its topics cannot fit together. Kafka
+/// refuses every larger CreateTopics, whether it fits or not.
 const INDIVIDUAL_RESULTS_PARTITIONS_MAX: usize = 10_000;
 
 /// The replicas on each node, during one command. It is `None` until the cluster has so many

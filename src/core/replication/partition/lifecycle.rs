@@ -150,14 +150,16 @@ impl Partition {
             inner.leader_changed_ms = Some(now_ms);
         }
         if epoch > inner.replica.leader_epoch() {
-            // A planned truncation is cancelled, because the new leader may have those records.
+            // This replica may be waiting to truncate records that the previous leader lacks. That
+            // truncation is cancelled, because the new leader may have them.
             inner.stored_recovery_point.end_truncation();
             inner.enter_epoch(leads);
         }
         let is_current = epoch >= inner.replica.leader_epoch();
         if let Some(log) = inner.log.as_ref().filter(|_| leads && is_current) {
-            // The high watermark may not advance into this range until the metadata has recorded
-            // the commit.
+            // The barrier covers the records that are at least two leader epochs old, and that the
+            // metadata does not know to be committed. The high watermark may not advance into them
+            // until the metadata has recorded their commit (see `replica::unrecorded`).
             let barrier = inner.log_trust.barrier(log, epoch, inner.history.bounds().commit);
             inner.replica.set_barrier(barrier);
         }

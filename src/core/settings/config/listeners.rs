@@ -229,8 +229,10 @@ impl NodeConfig {
                 self.broker.set(LISTENERS, &render(&bound));
             }
             Some((_, address)) => {
-                // A saved `advertise` has the port of an earlier first listener. If that port has
-                // changed, it is reset to 0, which means the bound port.
+                // An `advertise` that was saved at an earlier start has the port that the first
+                // listener had then. If `listeners` now gives that listener another port, clients
+                // would be sent to the old one. So the advertised port is reset to 0, which means
+                // the bound port.
                 if let Some(advertise) = &mut self.advertise
                     && rank("advertise") == Some(0)
                     && self.kafka.port != address.port

@@ -184,8 +184,10 @@ impl TxnProvenance {
 }
 
 impl DerivedState<'_> {
-    /// Prepares a producer snapshot by setting `Producers::had_markers`. The snapshot must show
-    /// that the log has transaction indexes, even if the producers that caused them have expired.
+    /// Prepares a producer snapshot by setting `Producers::had_markers`. If the indexes and
+    /// `txnindex-checksums` are all deleted, only the snapshot tells recovery to rebuild them. So
+    /// it must show that the log has indexes, even if the producers that aborted those transactions
+    /// have expired.
     pub(crate) fn note_txn_indexes(&mut self) {
         let is_needed =
             self.dir.has_full_layout() && self.segments.iter().any(|segment| segment.has_txn_index);

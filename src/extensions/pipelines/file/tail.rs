@@ -178,8 +178,9 @@ impl Tail {
         Ok(is_truncated)
     }
 
-    /// Whether the file was empty before the last listing. Such a file is not read yet, because it
-    /// may have been written, copied and truncated since, and no checksum would show that.
+    /// Whether the file was empty before the last listing. Such a file is not read before the next
+    /// listing. A log rotation may since have copied its first records to another file and
+    /// truncated it, and an empty file leaves no checksum that would reveal that.
     fn was_empty_at_listing(&self) -> bool {
         self.position.mark.offset == 0 && self.head_mark.offset == 0
     }
@@ -266,8 +267,9 @@ impl Tail {
         let unread = self.unread_bytes();
         let mark = before.mark;
         let window = before.mark.window();
-        // A second, larger read is tried if the first has no whole record. It fits the largest
-        // record, and the line that ends it.
+        // A second, larger read is tried if the first has no whole record. Its size allows for a
+        // record of `bytes_max` and a line of `bytes_max`, because only the next line shows that a
+        // multiline record has ended.
         for size in [limits::BATCH_BYTES, 2 * (framing.bytes_max + 1)] {
             let Some(buffer) = self.fetch(size)? else {
                 self.needs_verification = true;
@@ -293,8 +295,8 @@ impl Tail {
                     match resumed
                         .and_then(|()| self.rows.split(&buffer, &before, options, end_state))
                     {
-                        // The rest of the file cannot be read, because the end of such a row is
-                        // unknown.
+                        // No row ends within twice `max_record_bytes`. The rest of the file cannot
+                        // be read, because it is unknown where the next row begins.
                         Ok((_, 0)) if new.len() > 2 * framing.bytes_max && !has_all => {
                             Err("a row exceeds max_record_bytes, or a quote is never closed"
                                 .to_owned())

@@ -77,8 +77,9 @@ impl SinkPosition {
     fn epoch_to_validate(self, current: LeaderEpoch) -> Option<LeaderEpoch> {
         match self.evidence {
             OffsetEvidence::Epoch(epoch) if reader::needs_validation(epoch, current) => Some(epoch),
-            // A mirror's epochs are `EPOCH_GAP` above its source's, and `EPOCH_JUMP` is half of
-            // that. The result is therefore an epoch from before the failover.
+            // A mirror's epochs are `EPOCH_GAP` above its source's, and `EPOCH_JUMP` is
+            // `EPOCH_GAP / 2`. So `current - EPOCH_JUMP` lies between the two clusters' epochs, and
+            // ends where the records that were copied from the source end.
             OffsetEvidence::Missing if current.0 >= EPOCH_GAP => {
                 Some(LeaderEpoch(current.0 - EPOCH_JUMP))
             }
@@ -106,9 +107,10 @@ impl SinkPosition {
         }
     }
 
-    /// Returns the epoch to store with the offset. It keeps the stored epoch if `current` is
-    /// slightly lower, because the client's metadata may lag. An epoch before that of the last
-    /// record would later show a false fork.
+    /// Returns the epoch to store with the offset. It keeps the stored epoch if `current` is lower
+    /// by at most `EPOCH_JUMP`, because the client's metadata may lag. If an epoch before that of
+    /// the last record were stored, the next check would find that it ends below the offset, and
+    /// would take that for a fork.
     fn epoch_to_store(self, current: LeaderEpoch) -> LeaderEpoch {
         match self.evidence {
             OffsetEvidence::Epoch(epoch) if !reader::is_epoch_jump(current, epoch) => {
@@ -120,8 +122,8 @@ impl SinkPosition {
 
     /// Whether the change from `old` is worth a commit without records. The first position in a
     /// partition is worth one, because only a stored offset shows later that records were deleted
-    /// unread. So is an epoch from after a failover or failback, because a mirror remembers only
-    /// its latest failover or failback.
+    /// unread. So is an epoch from after a failover or failback. A mirror remembers only the latest
+    /// of these, so after another one, the old epoch could no longer be checked.
     pub(super) fn is_worth_storing_over(self, old: Self) -> bool {
         match (self.evidence, old.evidence) {
             _ if self.offset != old.offset => true,

@@ -35,8 +35,9 @@ pub(super) struct SupersededFilter {
 /// What reading ahead in one partition has found.
 #[derive(Default)]
 struct Lookahead {
-    /// The offsets that were searched for truncations. The start matters too, because a sink may
-    /// refuse a later record before an earlier one.
+    /// The offsets that were searched for truncations. A search begins at the refused record. The
+    /// sink may next refuse an earlier record, and the offsets between the two must then still be
+    /// searched.
     searched: Range<i64>,
     /// For each source table, the offset before which its records are superseded.
     tables: BTreeMap<Vec<u8>, i64>,

@@ -81,8 +81,9 @@ pub(super) fn hash_batches(
 }
 
 /// Searches about [`STEP_BYTES`] of batches for an offset gap that compaction explains. Returns
-/// whether it found one, and the bytes read. The search ends at the first record without a key,
-/// because compaction would not have left such a record before a gap.
+/// whether it found one, and the bytes read. The search ends at the first record without a key.
+/// Compaction removes such records, so it has not passed this one, and cannot explain any later
+/// gap.
 pub(super) fn shows_compaction(
     read: Read<'_>,
     range: Range<Offset>,

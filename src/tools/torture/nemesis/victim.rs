@@ -29,8 +29,8 @@ use tokio::time::sleep;
 const WRONG_SETTINGS: [&str; 3] =
     ["log.retention.ms=1000", "log.cleanup.policy=compact", "log.cleaner.delete.retention.ms=0"];
 
-/// The setting that delays one node's log cleaner. A compaction lag would not do, because the
-/// largest lag of any node applies on every node.
+/// The setting that delays one node's log cleaner. `log.cleaner.min.compaction.lag.ms` cannot delay
+/// single nodes, because every node applies the largest value that any node has.
 const CLEANER_BACKOFF: &str = "log.cleaner.backoff.ms";
 
 /// The index of the node whose storage, clock and settings go wrong in scenarios.

@@ -253,7 +253,8 @@ impl DiskFile for Handle {
         self.write_with(|file| file.set_len(length))
     }
 
-    /// Succeeds if the file cannot be reopened, because the following sync handles that case.
+    /// Returns `Ok` if the cache has closed the file and cannot reopen it. The owner's next
+    /// `sync_data` tries to reopen it too, and decides whether that is an error.
     fn write_back(&self) -> io::Result<()> {
         self.with(|file| Ok(file.write_back())).unwrap_or(Ok(()))
     }

@@ -5,8 +5,8 @@
 //!
 //! Sessions are pipelined: several requests of one follower wait at once, and the oldest gets the
 //! next changes. A request is *displaced* when newer ones push it out of the session's queue, and
-//! then responds at once. A follower *lists* a partition by naming it in a request. A `Part` is one
-//! partition's share of a response. Its records are *cold* if they still have to be read from disk.
+//! then responds at once. A follower *lists* a partition by naming it in a request. A response's
+//! records are *cold* if they still have to be read from disk.
 //!
 //! Invariants:
 //! - After a response for a partition, the next one either continues its records, or waits until
@@ -150,8 +150,8 @@ impl ReplicaServer {
         for key in request.forgotten {
             locked.forget(key);
         }
-        // The wake-ups of waiting requests are batched, because the flushed offsets in this request
-        // may commit writes in many partitions.
+        // The flushed offsets in this request may commit writes in many partitions. The wake-ups
+        // are batched, so that a task that waits for several of those commits is woken only once.
         let was_response_small = locked.was_response_small();
         let list_all = || {
             request.partitions.into_iter().all(|requested| {
@@ -425,7 +425,8 @@ impl UnsentResponse {
 }
 
 impl Part {
-    /// Builds this partition's entry in the response, and moves its bytes to the end of `raw`.
+    /// Builds the response's entry from this `Part`, which is one partition's share of the
+    /// response, and moves its bytes to the end of `raw`.
     fn finish(&mut self, raw: &mut Vec<Bytes>) -> Result<Fetched, ReplicaError> {
         let producer_snapshot = self.producer_snapshot.as_mut_slice();
         let (high_watermark, log_start, diverging, unneeded_above, chunks) = match self.outcome {

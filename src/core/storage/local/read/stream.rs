@@ -173,7 +173,8 @@ impl RecordStream {
     async fn next_piece(&mut self) -> Bytes {
         let wanted = PIECE_BYTES;
         yield_for_bytes(self.batch_bytes.max(wanted).min(self.unread())).await;
-        // All pieces ask for the same few sizes, so that the pool has a buffer for them.
+        // The capacity is rounded up to a multiple of `2 * PIECE_BYTES`, so that pieces need only a
+        // few different sizes, and can reuse each other's pooled buffers.
         let batch_bytes = self.batch_bytes.min(self.unread());
         let capacity = (batch_bytes + BatchHeader::SIZE).next_multiple_of(2 * wanted);
         let mut piece = self.read(wanted, capacity, false);

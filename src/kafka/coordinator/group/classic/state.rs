@@ -106,8 +106,8 @@ pub(in crate::group) struct ClassicGroup {
     pub(super) members_bytes: usize,
     /// Bytes of assignments.
     pub(super) assignments_bytes: usize,
-    /// How many of this group's bytes the shard has already added to its memory total. They come
-    /// from `members_bytes` and `assignments_bytes`.
+    /// This group's share of the shard's memory total: `members_bytes + assignments_bytes`, as of
+    /// the last `recount_member_bytes`.
     pub(in crate::group) counted_bytes: usize,
     /// The group's last written record.
     #[cfg(test)]

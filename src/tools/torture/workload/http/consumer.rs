@@ -309,7 +309,8 @@ impl Consumer {
                 Err(_) => newer.await,
             }
         };
-        // A refusal may have come from another node, so the abandoned poll may still wait.
+        // A node other than the instance's may have refused the newer poll, which then has not
+        // ended the abandoned one. That poll could still take records that never reach this client.
         self.may_have_lost_response |= polled.is_err();
         self.handle_poll(polled)
     }
