@@ -83,9 +83,11 @@ pub(super) async fn capture(
 }
 
 /// Captures a snapshot while no redrive runs, waiting up to `REDRIVE_WAIT` for that. A redrive
-/// returns a share group's dead letters to it for another delivery. The groups are read before the
-/// end offsets. If a redrive sent a batch between those reads, it would send the batch again after
-/// a restore. Also returns whether the snapshot has every partition that exists afterwards.
+/// returns a share group's dead letters to it for another delivery. The groups' positions,
+/// including the redrive's own, are read before the end offsets. If a redrive sent a batch between
+/// those reads, the backup would have the batch but not the position after it, and a redrive after
+/// a restore would send it again. Also returns whether the snapshot has every partition that exists
+/// afterwards.
 async fn capture_between_redrives(
     session: &Session<'_>,
     filter: &TopicFilter,
@@ -173,7 +175,8 @@ async fn try_capture(
     let TopicOffsets { topics, atomic, has_all_partitions } = session.retrying(None, read).await?;
     (snapshot.topics, snapshot.atomic) = (topics, atomic);
     snapshot.clamp_group_offsets();
-    // This adds each topic's hidden configs to the saved ones.
+    // This adds the configs that Purlin keeps for itself, such as a topic's lineage. They are
+    // missing so far, because DescribeConfigs returns them only by name.
     session.save_lineage(&mut snapshot.topics, taken_ms).await?;
     Ok((snapshot, has_all_partitions))
 }

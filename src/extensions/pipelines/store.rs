@@ -29,7 +29,8 @@ const LOAD_WAIT_MS_MAX: u64 = TRANSACTION_MS + 30_000;
 /// The topic's name.
 pub const STATE_TOPIC: &str = purlin_base::types::point::PIPELINES_TOPIC;
 
-/// Some positions are copies of the consumer group's offsets. Their names have this prefix.
+/// The name prefix of the positions that are copies of the offsets of a pipeline's consumer group.
+/// They are kept if the cluster would let the group's own offsets expire.
 pub(super) const OFFSET_PREFIX: &str = "offset/";
 
 /// The partition count of the state topic. A dead instance's open transaction delays only the
@@ -276,9 +277,10 @@ async fn read(
     }
     let up_to = if view == View::Stable { committed } else { uncommitted };
     let ends = list_offsets(cluster, STATE_TOPIC, partitions, OffsetQuery::Latest, up_to).await?;
-    // Reading stops at the current ends, although compaction may replace a record before an end
-    // with one after it, so that both are missed. That is harmless: nobody writes the positions
-    // once earlier owners are fenced, and statuses are written again soon.
+    // Reading stops at the current ends. If a key is written again meanwhile, compaction may remove
+    // its old record, and the new one lies beyond the end, so the key is missed. That is harmless:
+    // nobody writes the positions once earlier owners are fenced, and statuses are written again
+    // soon.
     for (partition, end) in ends {
         consumer.stop_at(STATE_TOPIC, partition, end);
     }

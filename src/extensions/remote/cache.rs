@@ -4,7 +4,8 @@
 //!
 //! Invariants:
 //! - Memory is reserved before a download starts. One item may exceed the limit, if it is alone.
-//! - A download goes on when its reader gives up, but does not wait for memory any longer.
+//! - A download goes on when its reader gives up. But one that gets no memory within
+//!   `MEMORY_WAIT_MS` is dropped, and is started again only if a reader asks again.
 //! - An unread item is not evicted for `UNREAD_HOLD_MS`. If there are more readers than the cache
 //!   has room for, they therefore take turns, and do not evict each other's downloads.
 

@@ -132,8 +132,9 @@ async fn respond_livez(State(probes): State<Arc<Probes>>) -> Response {
 /// Whether an orchestrator may rely on this node while it stops another. That holds if the node's
 /// replicas are in sync, and it is a voter of the metadata quorum if it should be one.
 ///
-/// If no node meets that test, the controller alone passes it, so that clients still find the
-/// cluster. The other nodes' failing probes then keep the orchestrator from evicting a node.
+/// If no node meets that test, the controller counts as in sync anyway. Otherwise every readiness
+/// probe would fail, and the orchestrator would route clients to no node. The other nodes' failing
+/// probes still keep it from evicting a node.
 fn counts_as_in_sync(metadata: &purlin_metadata::Handle) -> bool {
     let image = metadata.image();
     let status = metadata.status();

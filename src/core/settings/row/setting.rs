@@ -127,8 +127,9 @@ pub enum SafeValueRule {
     Largest { unlimited: i64 },
     /// For a setting that is a list, only the entries that all nodes have apply.
     Shared,
-    /// The value that most nodes have, because no value is safe from deleting records. `tie`
-    /// applies if there is no majority.
+    /// The value that most nodes have applies. This is for a setting such as the timestamp type,
+    /// where either value may make retention delete records sooner than the other. `tie` applies if
+    /// there is no majority.
     Majority { tie: &'static str },
 }
 
@@ -253,7 +254,8 @@ impl Setting {
     }
 
     /// Marks a topic config that decides which batches are accepted, or how they are stored. A
-    /// mirror therefore always sets it on its copy of the topic.
+    /// mirror always sets it on its copy of the topic, because the two clusters may have different
+    /// defaults.
     pub(crate) const fn pinned(self) -> Self {
         Self { is_pinned: true, ..self }
     }

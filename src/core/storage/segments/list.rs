@@ -5,8 +5,9 @@
 //! - The first base offset is at most `start`, and neither `start` nor `flushed` is above `end`.
 //!
 //! The second does not hold during recovery, or between a truncation below `start` and the
-//! `restart` call that follows it. The last base offset may be above `end`, because a segment is
-//! rolled before a batch that follows a large offset gap is appended.
+//! `restart` call that follows it. The last base offset may be above `end`, because a batch that
+//! follows a large offset gap gets a new segment, which begins after the gap. `end` catches up only
+//! when the batch is appended.
 
 use super::segment::Segment;
 use crate::directory::quarantine::SegmentRange;

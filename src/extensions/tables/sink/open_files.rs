@@ -19,16 +19,17 @@ const MEMORY_BYTES_MAX: usize = 96 << 20;
 const OPEN_FILES_MAX: usize = 4_096;
 /// To free memory, a file with less than this is closed, and a larger one ends its row group.
 const ROW_GROUP_BYTES_MIN: usize = 1 << 20;
-/// Memory is freed from the file with the highest product of size and weight. A file's weight
-/// starts at 1, and grows by 1 whenever other files receive this many bytes after its last row.
+/// Memory is freed from the file with the highest product of size and weight. Its weight is `1 +
+/// idle_bytes / IDLE_WEIGHT_STEP_BYTES`, where `idle_bytes` is what other files have received since
+/// its last row.
 ///
 /// The weight matters when a backlog is written to daily partitions. Without it, the idle files of
 /// past days would keep the memory that the current day's file needs.
 const IDLE_WEIGHT_STEP_BYTES: u64 = 8 << 20;
-/// A file is closed to free memory if other files have received this many bytes since its last row.
-/// Ending only its row group would keep its footer in memory, and such footers would fill the
-/// budget. Footers also add to the process's memory, because the allocator cannot place them in
-/// memory that rows have freed on another thread.
+/// `free_memory` closes the file that it picks if other files have received this many bytes since
+/// its last row. An open file keeps the metadata of its ended row groups for the Parquet footer,
+/// and that of idle files would fill the budget. It would also make the process grow, because the
+/// allocator cannot place it in the memory that rows have freed on another thread.
 const CLOSE_AFTER_IDLE_BYTES: u64 = 4 * IDLE_WEIGHT_STEP_BYTES;
 /// The most bytes of closed files that wait to be uploaded together.
 const UNSENT_BYTES_MAX: usize = 16 << 20;

@@ -2,8 +2,9 @@
 //!
 //! A *queue* is a loaded share-partition, and a *letter* is written for each record that its group
 //! gives up. The *store* is the share coordinator. Before letters are sent, the queue stores a
-//! *mark*: the dead-letter partition, and the offset from which it is searched for letters that
-//! exist already.
+//! *mark*: the dead-letter partition, and an offset in it. That partition's leader searches from
+//! the mark and appends only the missing letters, so a retry or a new leader of the queue causes no
+//! duplicates.
 //!
 //! No letter is ever dropped. If it cannot be written, its record stays in the state Archiving, and
 //! the reason appears in the health report.

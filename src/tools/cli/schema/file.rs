@@ -13,8 +13,9 @@ use serde_json::Value;
 use std::io::Read;
 use std::path::Path;
 
-/// The size of the largest schema file that is read. It exceeds `TEXT_BYTES_MAX`, the limit on the
-/// decoded schema, because UTF-16 takes up to twice the bytes, and CRLF doubles a line end.
+/// The size of the largest schema file that is read. `TEXT_BYTES_MAX` limits the decoded schema.
+/// One byte of that can take four in the file, as a CRLF in UTF-16, and the byte order mark takes
+/// two more.
 const FILE_BYTES_MAX: usize = 4 * TEXT_BYTES_MAX + 2;
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]

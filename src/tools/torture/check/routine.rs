@@ -1,12 +1,10 @@
 //! Checks the history of a routine torture run, which does planned maintenance instead of injecting
 //! faults. That work must cause no error, stall or alarm. Other modules check for lost records.
 //!
-//! A chore is one maintenance task, such as a restart. A key is a partition. A `role` names a
-//! client application.
+//! A chore is one maintenance task, such as a restart, and a key is a partition.
 //!
 //! A *finding* is a violation that this check reports, except in `Event::Finding`, where it is a
-//! problem in the cluster's health. An `Op` is one history entry. `Starvation` has the times in
-//! which the machine lacked CPU.
+//! problem in the cluster's health.
 
 use super::injection;
 use super::results::{Anomaly, CheckResults, FINDINGS_KEPT, Finding};
@@ -21,7 +19,8 @@ use std::time::Duration;
 /// The name of the history entries whose text is an `Event` in JSON.
 pub(crate) const ROUTINE: &str = "routine";
 
-/// How much longer a group may stall than a writer: a rebalance takes three heartbeats.
+/// A consumer group may stall for `stall_max + REBALANCE_MAX`, and a writer only for `stall_max`.
+/// The difference covers a rebalance, which takes three heartbeats.
 pub(crate) const REBALANCE_MAX: Duration = Duration::from_secs(15);
 
 /// The `cause` of a finding in which the consumer group stalled.
@@ -53,7 +52,7 @@ pub(crate) enum Event {
     /// From here until the next `Owed`, these keys must accept writes, even outside an `Open`
     /// period.
     Owed { keys: Vec<u32>, stall_ms_max: u64 },
-    /// An error reached an application.
+    /// An error reached the client application that `role` names.
     Error { role: String, retriable: bool, text: String },
     /// A client library returned an error to its application, although it could have retried.
     PassedOn { role: String, text: String },
@@ -267,6 +266,8 @@ impl<'a> RoutineChecker<'a> {
     }
 }
 
+/// Checks the history `ops`. `starvation` has the times in which the machine lacked CPU, which can
+/// excuse a stall or a timeout.
 pub(super) fn check(ops: &[Op], starvation: &Starvation, results: &mut CheckResults) {
     let mut checker = RoutineChecker { chore: "the setup", ..RoutineChecker::default() };
     for op in ops {

@@ -1,9 +1,8 @@
 //! Writes a torture run's history as EDN (Clojure's data notation), for Jepsen's own checker
 //! (`jepsen.tests.kafka/checker`).
 //!
-//! A *key* is a partition. A *step* is one send or poll within an operation, and a *burst* is an
-//! operation that sends several records. A record is *indeterminate* if its outcome is unknown. The
-//! *nemesis* is the process that injects faults.
+//! A *key* is a partition. A *burst* is an operation that sends several records. A record is
+//! *indeterminate* if its outcome is unknown. The *nemesis* is the process that injects faults.
 //!
 //! Jepsen's checker knows `send`, `poll`, `txn`, `assign`, `subscribe`, `crash` and the nemesis.
 //! Other entries are left out, and the rest are renumbered. The checker allows only one outcome for

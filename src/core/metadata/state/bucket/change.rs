@@ -3,9 +3,7 @@
 //!
 //! A *head* is the object that points to a partition's newest manifest, which describes its
 //! uploaded records. The metadata *adopts* a head by taking over its pointer. A *claim* is a number
-//! that a cluster writes to the bucket to mark itself as the writer. A deleted topic's objects are
-//! kept for a *grace period*. A *restore point* is a consistent state of the cluster's topics that
-//! is saved in the bucket.
+//! that a cluster writes to the bucket to mark itself as the writer.
 //!
 //! Commands are stored, so the order of their fields and variants is a format.
 
@@ -50,7 +48,8 @@ pub enum Change {
     /// Announces that the claim `new` will replace `found` in the bucket. Until that write
     /// succeeds, both count as this cluster's.
     Claim { found: Option<u64>, new: u64 },
-    /// Starts the grace period of these deleted topics at this time.
+    /// Starts the grace period of these deleted topics at this time. Their objects stay in the
+    /// bucket until it is over.
     BeginGrace(Vec<TopicId>, TimestampMs),
     /// The objects of these deleted topics are gone.
     Collected(Vec<TopicId>),
@@ -59,7 +58,8 @@ pub enum Change {
     /// Separates this copy of a cluster from the original, by giving it this new prefix for its
     /// objects' keys.
     Leave(ClusterId),
-    /// Announces the write of the restore point with this id.
+    /// Announces the write of the restore point with this id. A restore point is a consistent state
+    /// of the cluster's topics that is saved in the bucket.
     Point(u64),
     /// Records whether the node has lost its access to the bucket.
     CutOff(NodeId, bool),
@@ -144,7 +144,8 @@ pub fn apply(state: &mut State, change: Change, delta: &mut Delta) {
         Change::CutOff(node, is_cut_off) => {
             bucket.cut_off.retain(|other| *other != node && state.nodes.get(*other).is_some());
             bucket.cut_off.extend(is_cut_off.then_some(node));
-            // The delta wakes the controller, which moves the leaders.
+            // The delta wakes the controller. If the node has lost the bucket, the controller moves
+            // the leadership of its partitions that upload to replicas that still have access.
             delta.brokers.extend(state.broker(node).map(|broker| broker.id));
         }
         Change::BeginGrace(topics, now) => {

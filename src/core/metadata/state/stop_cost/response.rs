@@ -82,8 +82,8 @@ impl StopCheckRequest {
     ) -> NodeAvailability {
         for (id, absence) in &mut availability.0 {
             *absence = match (*absence, responded.contains(id)) {
-                // A fenced node that responds counts as running, because it may be the voter that
-                // keeps the quorum.
+                // The metadata shows a fenced node as down. If it responds, it counts as catching
+                // up instead, because its vote may keep the quorum while the target is stopped.
                 (Some(Absence::Down), true) => Some(Absence::CatchingUp),
                 (None, _) if self.leaving.contains(id) => Some(Absence::Stopping),
                 (None, false) => Some(Absence::Silent),

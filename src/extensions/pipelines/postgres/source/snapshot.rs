@@ -85,8 +85,9 @@ impl Snapshot {
         connection.batch_execute(&begin).await.or_cannot(action)?;
         let lsn = export.lsn;
         export.connection.close().await;
-        // The attempt fails if a table was altered between the snapshot and the lock. A table that
-        // was rewritten then would look empty.
+        // The attempt fails if a table was altered between the snapshot and the lock. If the
+        // alteration rewrote the table, all its rows are newer than the snapshot, so the copy would
+        // find none.
         let changed = || Error::Outage(format!("cannot {action}: a table was altered meanwhile"));
         if connection
             .query_opt(FIND_REWRITTEN_TABLE_SQL, &[&oids])
@@ -169,7 +170,8 @@ impl Snapshot {
                     }
                 };
                 if replaces_rows {
-                    // A copy that replaces earlier rows is identified by its snapshot's LSN.
+                    // The events of a copy that replaces earlier rows carry its snapshot's LSN in
+                    // the header `purlin.copy`, which tells sinks which copy they belong to.
                     position.alterations.set_copy_lsn(&label, self.metadata.sequence.commit);
                 }
                 scan.layout.set_copy(position.alterations.copy(&label));

@@ -7,8 +7,8 @@
 //! forms also convert nested values. `_spelled` gives the number that a text spells, if any, and
 //! `_number` gives an operand for arithmetic.
 //!
-//! The bodies of jq's builtins are not rewritten, because they rely on the original order of values
-//! to tell types apart.
+//! The bodies of jq's builtins are not rewritten, because they tell types apart by jq's own
+//! comparisons. For example, `isnumber` is `. > true and . < ""`.
 
 use super::fields::FieldNames;
 use jaq_core::load::lex::StrPart;
@@ -45,8 +45,9 @@ pub(super) const CONVERSIONS: [(&str, &str); 8] = [
     ("_nearest", "round"),
 ];
 
-/// Replacements for jq's functions. A definition sees itself, so an original that is still needed
-/// is first saved under another name.
+/// Replacements for jq's functions. Within a jq definition, its own name is a recursive call. So a
+/// replacement that needs the original, such as `limit`, first saves it under another name
+/// (`_limit`).
 const FUNCTIONS: &str = r#"
 def sort_by(f): _sorted(.; map([f])); def sort: _sorted(.; .);
 def min_by(f): sort_by(f)[0];  def min: sort[0];
@@ -231,7 +232,8 @@ fn rewrite(term: &mut Term<&str>, names: &mut FieldNames) {
 
 /// Builds a path in which a declared number can index an array, by passing each computed index
 /// through `_key`. The computed indexes and bounds are first bound to variables, in jq's order,
-/// because they read the path's input, while `_key` needs the container.
+/// because the two see different inputs. In `.a[.i]`, jq evaluates `.i` on the path's input, while
+/// `_key` needs the container `.a`.
 fn build_path<'s>(
     start: Term<&'s str>,
     mut parts: Vec<(Part<Term<&'s str>>, Opt)>,
