@@ -33,9 +33,9 @@ pub fn is_reloadable(key: &str) -> bool {
 /// The broker configs that a node's settings may name.
 ///
 /// Only `purlin dev` restricts the group protocols. Other nodes ignore
-/// `group.coordinator.rebalance.protocols` in a `server.properties`, because applying it would stop
-/// running groups. `cordoned.log.dirs` is ignored too, because the controller reads it only from
-/// the metadata.
+/// `group.coordinator.rebalance.protocols` in a `server.properties`, because applying it would
+/// refuse the members of running groups whose protocol it leaves out. `cordoned.log.dirs` is
+/// ignored too, because the controller reads it only from the metadata.
 pub fn definitions() -> impl Iterator<Item = &'static Setting> {
     let is_accepted = |setting: &&Setting| {
         setting.owner != Owner::Derived
@@ -161,7 +161,8 @@ fn with_cross_checks(mut resolved: ResolvedSettings, is_secure: bool) -> Resolve
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Launch {
     /// Whether `init` and `join` start the node that is already in the data directory, if there is
-    /// one. The exception is a `join` whose existing node has created a cluster of its own.
+    /// one. A `join` still fails if that node has created a cluster of its own, instead of joining
+    /// that of the seeds.
     pub or_start: bool,
     /// Whether the container image's defaults apply.
     pub is_image: bool,

@@ -240,9 +240,10 @@ struct OpenSink {
     report: Arc<Report>,
     /// The offsets after the records that it has accepted since its last commit.
     advances: Vec<Advance>,
-    /// Whether it has accepted its part of the current write. The flag stays set if another sink
-    /// refuses its own part. This sink cannot undo the write, so it then ignores the runner's
-    /// retry, and commits its own offsets.
+    /// Whether it has accepted its part of the current write. The flag stays set if a later sink
+    /// refuses its part, and the runner may then repeat the whole write. This sink cannot undo its
+    /// part, so it skips the repeat, which would duplicate its rows. It commits `advances`, and not
+    /// the runner's offsets.
     has_accepted_write: bool,
 }
 
@@ -369,8 +370,9 @@ impl Sink for FanoutSink {
     fn has_passed(&self, record: &Record) -> bool {
         let Origin::Topic { topic, partition, offset } = &record.origin else { return false };
         let mut advances = self.open_sinks[self.sink_index(topic)].advances.iter();
-        // The first match is the partition's own advance. Any later ones with this index belong to
-        // the topics that this topic was restored from.
+        // If the topic was restored from a backup, several advances can have this partition index.
+        // The first is that of the current topic, and the later ones are those of the topics that
+        // it was restored from.
         advances
             .find(|advance| advance.partition.index == *partition)
             .is_some_and(|advance| *offset < advance.to.0)

@@ -1,12 +1,14 @@
 //! The node's wall clock, checked against those of the other nodes.
 //!
 //! Each clock is described by its *origin*, which is its wall time minus this node's elapsed time.
-//! Elapsed time never jumps, so an origin stays the same while its clock runs steadily. Two clocks
-//! agree if their origins are close.
+//! Elapsed time (`elapsed_ms`) ignores changes of the wall clock. Unlike monotonic time
+//! (`monotonic_ms`), it goes on while the process is paused or its machine sleeps. So an origin
+//! stays the same while its clock runs steadily. Two clocks agree if their origins are close.
 //!
 //! A jump of this node's wall clock changes its origin, and so shows without a call to another
 //! node. The other clocks may have jumped too, as when their host has slept. Their readings
-//! therefore count as unverified until one of them is read again.
+//! therefore count as unverified until one of them is read again. That differs from
+//! `ClockStatus::Unverified`, which is the status of this node's own clock.
 //!
 //! Invariant: with one wrong clock, no timestamp is early, and nothing expires early. A node uses
 //! the time of a majority. Without a majority, it takes timestamps from the latest clock, and
@@ -55,7 +57,8 @@ pub(crate) enum ClockStatus {
     Trusted,
     /// No other clock has been read yet, or none since this one jumped.
     Pending,
-    /// No other clock could be read for a long time.
+    /// This node's clock cannot be checked: other nodes are alive, but for `NO_READINGS_MS_MAX`
+    /// there has been no reading of their clocks, or none since this clock jumped.
     Unverified,
     /// The clock disagrees with most others. `ahead_ms` is the difference from their median.
     Wrong { ahead_ms: i64 },
@@ -273,7 +276,8 @@ impl CheckedClock {
         let (readings, origin_ms) = self.lock_and_detect_jump();
         let is_time_known = match readings.status(origin_ms, self.own.monotonic_ms()) {
             ClockStatus::Trusted | ClockStatus::Wrong { .. } => true,
-            // Readings that are unverified still bound the time.
+            // Readings from before a jump of this node's clock still give an earliest and a latest
+            // possible time.
             ClockStatus::Pending => !readings.by_node.is_empty(),
             ClockStatus::Unverified => false,
         };
@@ -337,8 +341,9 @@ impl CheckedClock {
 }
 
 impl Clock for CheckedClock {
-    /// The latest possible current time. An early timestamp would look old to the next leader,
-    /// while a late one only keeps data longer.
+    /// The latest possible current time. If this node stamped a record too early, the partition's
+    /// next leader would take it for older than it is, and could expire it too soon. A late
+    /// timestamp only keeps data longer.
     fn now(&self) -> TimestampMs {
         self.bounds()[1]
     }

@@ -395,7 +395,8 @@ pub fn is_duplicate(error: &Error) -> bool {
 }
 
 /// Registers a connection in the table of live incarnations. If another incarnation holds the node
-/// id, it is probed, and evicted unless it responds.
+/// id, that incarnation is probed. If it responds, the new connection is refused as a duplicate,
+/// and otherwise the old incarnation is evicted.
 pub(crate) async fn claim(
     connection_table: &Arc<ConnectionTable>,
     node: NodeId,
@@ -572,8 +573,8 @@ impl RaftPeer {
 }
 
 impl ControlPeer {
-    /// Waits for a connection without sending a call. Until then, a caller can still safely turn to
-    /// another node.
+    /// Waits for a connection without sending a call. If this fails, the caller can safely send its
+    /// call to another node, because this node has not received it.
     ///
     /// # Errors
     /// As [`RaftPeer::append_entries`], and never [`Error::Unknown`].

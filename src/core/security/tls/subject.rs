@@ -118,7 +118,9 @@ impl MappingRules {
                 let (replacement, after) = split_at_slash(after).ok_or(SYNTAX)?;
                 let case = after.chars().next().filter(|case| matches!(case, 'L' | 'U'));
                 rest = &after[usize::from(case.is_some())..];
-                // The pattern is compiled alone first, because `a)|(b` would escape the anchors.
+                // The pattern is compiled alone first, which rejects one such as `a)|(b`. Between
+                // the anchors that would become the valid `^(?:a)|(b)$`, which need not match the
+                // whole subject.
                 let (pattern, anchored_pattern) = Regex::new(pattern)
                     .and_then(|unanchored| {
                         Ok((unanchored, Regex::new(&format!("^(?:{pattern})$"))?))

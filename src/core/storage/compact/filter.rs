@@ -47,7 +47,9 @@ struct ActiveProducerState {
     epoch: ProducerEpoch,
     /// Whether it has written data in this epoch.
     has_batches: bool,
-    /// The last offset of its newest batch that no truncation can remove.
+    /// The last offset of its newest committed batch, which compaction keeps. A newer, uncommitted
+    /// batch cannot be relied on to hold the producer's sequence, because a truncation may remove
+    /// it.
     last_committed_offset: Option<Offset>,
 }
 
@@ -189,7 +191,8 @@ impl Filter {
             BatchAction::Drop => None,
         };
         // A horizon that has already expired is not noted. A batch keeps its delete horizon after
-        // its tombstones are gone, so it would look like pending work for ever.
+        // its tombstones are gone. If that horizon were noted, the log would always seem to have
+        // tombstones for a later round to remove.
         if let Some(kept) =
             kept.filter(|kept| kept.has_delete_horizon() && !self.has_expired(header))
         {

@@ -136,8 +136,8 @@ pub struct CatalogTopic {
     pub facts: TopicFacts,
     /// The partitions that should have a head.
     pub uploaded: Vec<i32>,
-    /// The partitions whose tiering was turned off, each with a generation (version number). Its
-    /// heads up to that generation are obsolete.
+    /// The partitions whose tiering was turned off, each with a generation (version number). A
+    /// partition's heads up to that generation are obsolete.
     pub retired: BTreeMap<i32, u64>,
     /// For a mirrored topic whose source is gone: when it last had all of the source's records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -270,10 +270,10 @@ impl Catalog {
         });
     }
 
-    /// Replaces the restore point. A topic's last snapshots move to `former` if it has lost
-    /// records, or if its configs have changed, perhaps to a wrong retention. If `continues` is
-    /// false, the new point does not continue the old one's history, and the snapshots of all
-    /// topics move.
+    /// Replaces the restore point. A topic's last snapshots move to `former`, where they outlive
+    /// the old point, if the topic has lost records. They also move if its configs have changed,
+    /// because an operator may have set too short a retention by mistake. If `continues` is false,
+    /// the new point does not continue the old one's history, and the snapshots of all topics move.
     pub fn set_point(&mut self, point: Point, continues: bool) {
         let before = self.point.take().into_iter().flat_map(|point| point.topics);
         for (id, topic) in before.filter(|entry| entry.1.facts.is_some()) {

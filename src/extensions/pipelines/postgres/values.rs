@@ -42,8 +42,9 @@ pub(super) enum JsonColumnForm {
     Quoted,
     /// As any JSON value, like a plain row.
     Inline,
-    /// `Quoted` if the value is a string of JSON text, and otherwise `Inline`. A transform may have
-    /// made such a row from an event.
+    /// `Quoted` if the value is a string of JSON text, and otherwise `Inline`. This is for a row
+    /// from a transform, which may have copied the quoted value of a change event, or built a JSON
+    /// value of its own.
     Either,
 }
 

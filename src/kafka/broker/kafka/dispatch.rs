@@ -55,7 +55,8 @@ pub(super) struct Requests {
     targets: Arc<Targets>,
     /// The log positions at which the connection's last fetches ended.
     cursors: OnceLock<Arc<Cursors>>,
-    /// Detects transactional requests that arrive after their producer has reconnected.
+    /// Detects a transactional request that arrives on this connection after its producer has given
+    /// up on it, and has gone on over a new connection.
     connection: Arc<late::Connection>,
     /// Whether any request so far had a flexible version (KIP-482).
     has_used_flexible: AtomicBool,
@@ -206,7 +207,8 @@ impl Requests {
     }
 
     /// Notes and returns whether this request or an earlier one has a flexible version (KIP-482).
-    /// librdkafka and Java begin each connection with one.
+    /// librdkafka and Java begin each connection with one. The result is taken as a sign that the
+    /// client can be asked to repeat a transactional request, which KafkaJS cannot.
     fn record_flexible_version(&self, header: &RequestHeader) -> bool {
         let has_used_flexible = self.has_used_flexible.load(Relaxed)
             || served(header.api_key).is_some_and(|api| header.api_version >= api.flexible_from);

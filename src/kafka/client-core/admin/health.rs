@@ -384,7 +384,8 @@ pub fn evaluate(facts: &Facts) -> Health {
         }
     }
     // Nodes whose metadata history has diverged get their own text. Such a node may hold the only
-    // copy of some data, and the usual advice for an absent node would make it look expendable.
+    // copy of some data, and the usual text for a node that is down could lead the operator to
+    // remove it.
     let diverged =
         reports.values().flat_map(|report| report.diverged.iter().copied()).collect_tree();
     health.reasons = collect_reasons(&health, facts, &diverged);
@@ -444,8 +445,8 @@ fn no_controller_reason(health: &Health) -> Option<String> {
     }
     let responding = health.brokers.saturating_sub(health.unreachable.len());
     let cause = match &health.quorum {
-        // If at most one node is unreachable, the text does not blame missing voters. Two
-        // unreachable nodes may be most of the voters, however many nodes there are.
+        // The text blames missing voters as soon as two nodes are unreachable. The voters are
+        // unknown here, and even a large cluster may have only three.
         None if responding > 1 && health.unreachable.len() < 2 => format!(
             "the metadata quorum does not respond, although {responding} of {} nodes do",
             health.brokers

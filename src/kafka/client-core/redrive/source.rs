@@ -95,8 +95,9 @@ impl Sources {
         let id = self.cluster.require_topic(&target.0).await?.id.to_string();
         let has_id =
             |letter: &Letter| letter.source_id.as_ref().is_none_or(|source_id| *source_id == id);
-        // A letter with another topic id may still match a restored topic. If the topic's ancestors
-        // cannot be read, the run fails, because going on would report intact records as missing.
+        // A letter with another topic id may still belong to this topic, because a topic gets a new
+        // id when it is restored from a backup. If the topic's ancestors cannot be read, the run
+        // fails, because going on would report intact records as missing.
         let ancestors = if letters.iter().all(|letter| has_id(letter) || letter.has_copy()) {
             Vec::new()
         } else {
@@ -141,7 +142,8 @@ impl Sources {
                 None if !letter.has_copy() => return Err(SkipReason::Missing),
                 None if letter.was_uncommitted => Some(SkipReason::Uncommitted),
                 // The record is gone from the source. If compaction may have removed it, it counts
-                // as superseded, because the tombstone of its key may be gone too.
+                // as superseded without a search for a later record. That record may have been a
+                // tombstone that is gone too, and the redrive would then revive a deleted key.
                 None => is_compacted
                     .unwrap_or(is_same_topic && log.offsets().contains(&offset))
                     .then_some(SkipReason::Superseded),

@@ -143,8 +143,9 @@ impl Groups {
         /// New members do not count until the shard's members together take more bytes than this.
         /// They get this allowance because their memory is freed when their sessions end.
         const UNCOUNTED_MEMBERS_BYTES: usize = 256 * 1024;
-        /// An update of a classic group's member metadata or assignments has an allowance: twice
-        /// the group's size, plus this many bytes. Only the excess counts.
+        /// An update of a classic group's member metadata or assignments counts only with the bytes
+        /// by which it exceeds `2 * counted_bytes + UNCOUNTED_UPDATE_BYTES`, where `counted_bytes`
+        /// is the group's size.
         const UNCOUNTED_UPDATE_BYTES: usize = 16 * 1024;
         let has_members =
             self.table.groups.get(group).is_some_and(|group| !group.is_empty_and_convertible());

@@ -321,8 +321,9 @@ impl Follower {
     }
 
     /// Adds the newly truncated files to `truncated`. Returns whether a file may have been copied
-    /// since the last call. Changed first bytes count too, because they reveal a second truncation,
-    /// or that of a file which was empty.
+    /// since the last call. A change of a file's first bytes counts too. A file that is in
+    /// `truncated` already may have been truncated again, and one that was empty may have been
+    /// written, copied and truncated.
     fn find_truncated(&mut self, truncated: &mut BTreeSet<FileId>) -> Result<bool, Error> {
         let mut has_changes = false;
         for tail in self.tails.values_mut() {
@@ -473,8 +474,8 @@ impl Follower {
         let mut reported = Vec::new();
         for (id, (position, _)) in &self.absent_positions {
             // A fully read file needs no warning if a copy has replaced it, or if it is a rotated
-            // file of a known log. Those are deleted routinely, and a later file of the log reveals
-            // any loss.
+            // file of a known log. Rotation deletes those routinely. Lines that were missed would
+            // be in a later file of the log, whose own disappearance is reported.
             let is_routine = !position.has_unread
                 && (position.is_replaced
                     || names::base_of(Path::new(&position.path))

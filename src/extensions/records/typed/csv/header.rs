@@ -104,7 +104,8 @@ pub(super) fn open(
     let explain = |line, parse_error| match (parse_error, likely_header) {
         (ParseError::Other(cause), Some(row)) => {
             // The error's own advice, after "; ", is cut off, because it assumes that the title is
-            // the header. It stays if the first row may be a header whose first column has no name.
+            // the header. The advice stays if the first row may be a real header whose first column
+            // has no name.
             let may_be_index = first.cells[0].is_empty() && first.cells.len() == row.cells.len();
             let cause =
                 if may_be_index { &cause } else { cause.split("; ").next().unwrap_or_default() };
@@ -120,8 +121,9 @@ pub(super) fn open(
     };
     let table = Table::new(header.map_err(|parse_error| explain(first.line, parse_error))?);
     if let Some(likely_header) = likely_header.filter(|_| !options.is_resumed) {
-        // The rows up to the likely header are checked now, or the lines of a long title would
-        // become records.
+        // If the first row is really a title, a later row will not fit it. The rows up to the
+        // likely header are checked now, so that the error comes before the title's other lines
+        // have become records.
         let rest = &text[table.start()..likely_header.end.max(table.start())];
         let mut rows = table.rows(rest, true, options);
         let mut is_next = true;

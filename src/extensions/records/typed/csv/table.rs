@@ -195,7 +195,8 @@ impl Table {
             return Err(ParseError::Other(warning));
         }
         let format = &options.format;
-        // If only some cells are quoted, a quoted null marker is text, like R's "NA" for Namibia.
+        // If only some cells of a row are quoted, a quoted null marker is text. R, for example,
+        // writes NA without quotes for a missing value, and "NA" for Namibia's country code.
         let is_null = |index: usize, cell: &str| {
             format.is_null(cell) && {
                 let quoted =

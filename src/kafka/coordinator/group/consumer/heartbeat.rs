@@ -94,8 +94,9 @@ impl ConsumerGroups<'_> {
         let empty_group = ConsumerGroup::default();
         let group = match self.table.groups.get(&name) {
             Some(Group::Consumer(group)) => group,
-            // The member may have joined in a cluster that this one has mirrored. UNKNOWN_MEMBER_ID
-            // makes it rejoin, whereas it would take GROUP_ID_NOT_FOUND as fatal.
+            // The member may have joined the group in the source cluster of a mirror, and have
+            // moved here after a cut-over. UNKNOWN_MEMBER_ID makes it rejoin, whereas it would take
+            // GROUP_ID_NOT_FOUND as fatal.
             _ if !is_join && self.table.may_have_mirrored_members(step.topics, &name) => {
                 return Err(ErrorCode::UnknownMemberId.into());
             }
@@ -143,8 +144,8 @@ impl ConsumerGroups<'_> {
                 _ => AssignmentReport::None,
             };
             // An assignment that the member has not reported as owned is sent again after a pause.
-            // The pause is half of the interval, because the next heartbeat may come a little
-            // early.
+            // The pause is `heartbeat_interval_ms / 2`. With a whole interval, the next heartbeat
+            // would not get the assignment if it came a little early.
             let pause_ms = i64::from(heartbeat_interval_ms) / 2;
             group.resends.is_due(&id, report, step.now.monotonic_ms, pause_ms)
         });
