@@ -1,15 +1,12 @@
 //! Rebuilds a partition's lost *manifest*, its list of blocks in tiered storage. It starts from an
 //! earlier manifest (the *base*), if there is one, and adds the blocks of later data objects. A
-//! *block* is a run of batches in a data object, and a `Summary` describes one. An *index* object
-//! holds a manifest or one of its *pages*. The *pointer* names the committed manifest, and has its
-//! end and size. To *seal* is to encode for storage, and an error is a *loss* if an object is
-//! missing or corrupt.
+//! *block* is a run of batches in a data object.
 //!
 //! Each object's name has a leader epoch and the *generation* of the manifest that it was uploaded
-//! for. An *orphan* is an object that was uploaded but never committed, and it may hold records
-//! that an unclean election discarded. Within a generation, a rebuild therefore uses only the
-//! objects with the highest leader epoch. Where the offsets of two generations overlap, it uses the
-//! later generation's blocks.
+//! for. An object that was uploaded but never committed may hold records that an unclean election
+//! discarded. Within a generation, a rebuild therefore uses only the objects with the highest
+//! leader epoch. Where the offsets of two generations overlap, it uses the later generation's
+//! blocks.
 
 use super::format::{self, object_id};
 use super::{BlockBuilder, Entry, Error, Manifest, Objects, Summary};
@@ -22,7 +19,8 @@ use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// The most earlier manifests and pages that a rebuild tries as its base.
+/// The most index objects that a rebuild tries as its base. An index object holds a manifest, or a
+/// page with a part of a manifest's list.
 const REBUILD_BASES_MAX: usize = 8;
 
 /// An object in the bucket's listing, with its size.
@@ -32,9 +30,10 @@ struct ListedObject {
     bytes: u64,
 }
 
-/// Builds a manifest that lists all its blocks directly, without pages. The manifest reaches from
-/// the start of `needed` to the pointer's end, or to the first missing block. Fails if the manifest
-/// does not cover `needed`. For retention, blocks without timestamps count as written at `now`.
+/// Builds a manifest that lists all its blocks directly, without pages. `pointer` names the
+/// committed manifest, and has its end and size. The new manifest reaches from the start of
+/// `needed` to that end, or to the first missing block. Fails if the manifest does not cover
+/// `needed`. For retention, blocks without timestamps count as written at `now`.
 pub async fn rebuild(
     objects: Objects<'_>,
     pointer: &Pointer,
@@ -75,7 +74,8 @@ pub async fn rebuild(
         return Ok(across_gaps);
     }
     // Data objects of the base's own generation that the base does not list are read too. The base
-    // may be an orphan, whose leader later committed more blocks in the same generation.
+    // may never have been committed, and its leader may then have committed a manifest with more
+    // blocks in the same generation.
     let mut later_blocks = Vec::new();
     for object in data.iter().filter(|object| object.id.generation == generation) {
         if manifest.entries().iter().all(|entry| entry.object != object.id) {
@@ -95,7 +95,8 @@ pub async fn rebuild(
 }
 
 /// A pointer to the newest intact manifest, for a partition that has lost its head (the bucket's
-/// copy of the pointer). That manifest may never have been committed, but its records were.
+/// copy of the pointer). The metadata may never have committed that manifest. It is still usable,
+/// because a leader uploads only records that replication has committed.
 pub async fn newest_pointer(objects: Objects<'_>) -> Result<Option<Pointer>, Error> {
     let sizes = objects.store.list(&objects.home.objects(objects.index)).await?;
     let highest_id =
@@ -151,7 +152,7 @@ async fn base(
     Ok(is_complete.then(|| manifest.with_entries(blocks)))
 }
 
-/// The blocks of a data object.
+/// Downloads a data object, and returns a `Summary` that describes each of its blocks.
 async fn read(
     objects: Objects<'_>,
     object: &ListedObject,
@@ -161,8 +162,9 @@ async fn read(
     let blocks =
         blocks_of(object.id, bytes, now).ok_or_else(|| Error::Corrupt(object.name.clone()))?;
     for block in &blocks {
-        // Each block is downloaded again and compared with the checksum of the first download,
-        // because a batch's own checksum does not cover its offset and leader epoch.
+        // A batch's own checksum does not cover its offset and leader epoch, so it would not show
+        // if the download had corrupted them. Each block is therefore downloaded again, and must
+        // match the checksum that was computed from the first download.
         objects.batches(&block.entry).await?;
     }
     Ok(blocks)

@@ -110,7 +110,8 @@ impl Options {
                 let keyring = enrol::try_once(&config.seeds, &pass).await?;
                 Ok(keyring.map(|keyring| Source::BuiltIn(keyring.into())))
             }
-            // `Security::plan` reports a damaged file.
+            // An error in loading the stored certificates is ignored here, because `Security::plan`
+            // loads them again and handles it.
             _ => Ok(store::load(&config.data_dir).ok().flatten()),
         }
     }

@@ -220,7 +220,8 @@ pub(super) fn lead(
             let progress = leader.followers.get(node).copied()?;
             // A follower with a new broker epoch may have lost its log. Other progress must be
             // kept, because a follower that has everything does not report it again. A replica that
-            // was removed and added again, with its log deleted, comes with another leader epoch.
+            // was removed and added again has lost its log too, but needs no check here: each
+            // removal raises the leader epoch, which discards all progress.
             let same = broker_epoch.is_none() || broker_epoch == progress.reported_in_broker_epoch;
             let same = same || Mutant::ProgressKeptOverRegistration.is_active();
             same.then_some(Progress { broker_epoch, ..progress })
@@ -243,7 +244,8 @@ pub(super) fn lead(
         leader.followers = followers;
         leader.isr.decide(isr.decided, isr.elr, isr.partition_epoch);
     } else {
-        // Requests that wait in an older epoch of this node's leadership must not wait on.
+        // If this node also led in an older epoch, the requests that still wait in that epoch are
+        // told that their leadership is over.
         if state.leader().is_some() {
             effects.push(Effect::LeadershipLost);
         }

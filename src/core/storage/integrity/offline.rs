@@ -75,8 +75,9 @@ impl OfflineLogs {
         let dir = data_dir.join("logs");
         let entries = disk.list(&dir).map_err(Error::io(&dir))?;
         let dirs = entries.iter().filter(|entry| entry.is_dir);
-        // The lower of the recovery point and the high watermark is used, because neither
-        // checkpoint file has a checksum.
+        // Neither checkpoint file has a checksum, and a corrupt offset that is too high would make
+        // an intact log seem to have lost records. So the lower of the recovery point and the high
+        // watermark counts as flushed.
         let mut flushed = checkpoint::read_offsets(&disk, &dir, RECOVERY_POINT)?;
         for (name, committed) in checkpoint::read_offsets(&disk, &dir, HIGH_WATERMARK)? {
             flushed.entry(name).and_modify(|offset| *offset = committed.min(*offset));

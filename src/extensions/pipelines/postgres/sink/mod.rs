@@ -167,7 +167,8 @@ impl SinkConnector for Connector {
         Box::pin(async move {
             let connection = self.database.connect().await?;
             // Each execution is planned anew, because a cached plan would keep scanning a table
-            // that was small when the plan was made. Commits are also made synchronous.
+            // that was small when the plan was made. If `synchronous_commit` is off, it is turned
+            // on, so that a crash of the database cannot undo a commit that it has reported.
             let settings = format!(
                 "SET plan_cache_mode = force_custom_plan; \
                  SET idle_in_transaction_session_timeout = {}; \
@@ -223,9 +224,9 @@ struct Writer {
     /// Whether the session can turn triggers and foreign keys off. A change is *checked* if they
     /// act on it.
     bypass: TriggerBypass,
-    /// The partition of the first replicated change that was applied with foreign keys on. A
-    /// cascading foreign key needs all such changes in order, so a second partition may stop the
-    /// sink.
+    /// The partition of the first replicated change that was applied with foreign keys on. Changes
+    /// from different partitions arrive in no fixed order. So if such a change comes from a second
+    /// partition, and a cascading foreign key links the sink's tables, the sink stops.
     first_checked_partition: Option<AssignedPartition>,
     /// Whether the pipeline's jq program rewrites the records' values. They then need not have the
     /// columns of their source table.
@@ -388,8 +389,9 @@ impl Writer {
             change.is_replicated |= follows_event && records[change.record].value.is_none();
             follows_event = change.is_replicated;
             // Equal keys with different text (*spelling*), such as 1.0 and 1.00, hash to different
-            // partitions, and so arrive in no fixed order. One spelling can replace the other only
-            // after a deletion, so spellings are checked only if deletions are applied.
+            // partitions, and so arrive in no fixed order. If the source deletes 1.0 and inserts
+            // 1.00, a late deletion would remove the new row. So spellings are checked only if
+            // deletions are applied.
             let record = &records[change.record];
             let checks_spelling =
                 self.settings.deletes && !self.settings.dialect.accepts_respelled_keys;

@@ -156,7 +156,8 @@ impl Rules<'_> {
             .placing_count_index(key, a.partition)
             .zip(self.placing_count_index(key, b.partition));
         let by_layout = layouts.and_then(|(a, b)| decided(a.cmp(&b)));
-        // After a mirror's failover, new records may lie below a recorded end. So the ends are
+        // A mirror copies its source's recorded ends. If it fails over before it has copied the
+        // records up to such an end, new records get offsets below that end. So the ends are
         // ignored if the partition counts that placed the two records give the opposite order.
         let by_ends = decided(self.additions_before(a).cmp(&self.additions_before(b)))
             .filter(|order| by_layout != Some(order.reverse()));
@@ -226,8 +227,9 @@ impl MovedKeyOrder {
         match (earlier.first_unapplied, later.first_unapplied) {
             (None, _) => {}
             (Some(_), Some(first)) => {
-                // If the runs overlap, as after a connector has repeated events, the last record
-                // decides.
+                // The later run's first unapplied record normally waits for the earlier run. If it
+                // does not follow the earlier run's last record, as after a connector has repeated
+                // events, only the later run's last record waits.
                 let follows = rules.order(key, [earlier.last, first], true) == Some(Ordering::Less);
                 let waiting = if follows { first } else { later.last };
                 self.gates.add(waiting.partition, waiting.offset, partition, last.next());

@@ -1,17 +1,15 @@
 //! Checks the guarantees of a share group against what its clients saw in a torture run.
 //!
 //! A queue is a topic with its share group and dead-letter topic, and a job is one of its records.
-//! A dead letter (or letter) is the record that a failed job leaves in the dead-letter topic, and a
-//! redrive writes such jobs to the queue again. A receipt is the token with which an HTTP worker
-//! holds a job's lock. An acknowledgement is confirmed once the broker has reported its success.
+//! A dead letter (or letter) is the record that a failed job leaves in the dead-letter topic. A
+//! receipt is the token with which an HTTP worker holds a job's lock.
 //!
 //! Invariant: a violation is reported only if it is certain. An acknowledgement without a definite
 //! outcome may have applied. A lock is known to be held only while it has not expired, its session
 //! is known to be alive, and either the leader epoch is known not to have changed or the cluster
 //! stores the lock durably. A lock with a receipt is held until it expires.
 //!
-//! An `entry` is the index of an event in the history. Times are in microseconds. A `Job` is a
-//! tuple of the record's position, id and key.
+//! Times are in microseconds.
 
 use super::events::{Ack, Event, Job, Queue, RecordPosition, Session};
 use purlin_base::ordered::CollectTree as _;
@@ -51,14 +49,14 @@ pub(crate) enum Kind {
     Early,
     /// A job was written to its queue again more often than it has dead letters.
     RedrivenTwice,
-    /// The final redrive did not write a dead letter's job to its queue again.
+    /// The final redrive, which writes each dead letter's job to its queue again, missed a job.
     NotRedriven,
 }
 
 #[derive(Debug)]
 pub(crate) struct Violation {
     pub(crate) kind: Kind,
-    /// The entries of the history that show it.
+    /// The entries that show it. An entry is the index of an event in the history.
     pub(crate) entries: Vec<u64>,
     pub(crate) what: String,
 }
@@ -81,7 +79,7 @@ struct Acknowledgement {
     ack: Ack,
     session: Session,
     sent: u64,
-    /// When the client learned that it succeeded.
+    /// When the acknowledgement was confirmed: the broker reported its success to the client.
     confirmed: Option<u64>,
     is_refused: bool,
     /// When its receipt was reported as lost.
@@ -131,7 +129,8 @@ type QueuePartition = (u8, i32);
 #[derive(Default)]
 pub(crate) struct History {
     queues: BTreeMap<u8, Queue>,
-    /// The jobs whose writes were acknowledged, each with its entry.
+    /// The jobs whose writes were acknowledged, each with its entry. A `Job` is a tuple of the
+    /// record's position, id and key.
     written: BTreeMap<RecordPosition, (u64, Job)>,
     /// The ids of the jobs in aborted transactions.
     aborted: BTreeSet<u64>,
@@ -506,7 +505,8 @@ impl History {
                 report(Kind::WrongDeadLetter, "has a dead letter without its value");
             }
             // Only an accept that was confirmed while its lock was held contradicts a dead letter,
-            // because the broker also confirms a late accept of a record that the group has passed.
+            // because the broker also confirms a late accept of a record that is already finished,
+            // for example by being dead-lettered.
             let is_in_time = |ack: &Acknowledgement| {
                 let Some(confirmed) = ack.confirmed else { return false };
                 self.deliveries_of(*at).any(|current| {
