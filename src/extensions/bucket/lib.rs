@@ -227,7 +227,7 @@ impl Bucket {
     }
 
     /// Writes an object. Its name must never be used for other content, because the request may be
-    /// sent twice.
+    /// sent twice, and the slower of the two could overwrite a later write.
     pub async fn put(&self, name: &str, bytes: Bytes) -> io::Result<()> {
         self.put_chunks(name, vec![bytes]).await
     }
@@ -256,8 +256,9 @@ impl Bucket {
         self.put(name, bytes).await.inspect(|()| restrict(&path, 0o600))
     }
 
-    /// Sends a PUT, and a second one if the first is slow. The timeout of `object_store` cannot do
-    /// this: it has to allow for the slowest upload, and it ends the retries.
+    /// Sends a PUT, and a second one if the first is slow. The request timeout of `object_store` is
+    /// no substitute: it must be long enough for the slowest upload, and a request that reaches it
+    /// is not retried.
     async fn send(
         &self,
         key: &Key,
@@ -374,8 +375,8 @@ impl Bucket {
     /// Deletes objects. One that is already gone is no error. Some S3-compatible stores refuse bulk
     /// deletes, each with a different status, so a failed bulk delete is retried as single deletes.
     pub async fn remove(&self, names: &[String]) -> io::Result<()> {
-        // An empty list returns early. Otherwise it would be recorded as proof that the store
-        // accepts bulk deletes.
+        // An empty list returns early. It would succeed without a request, and `note_bulk_success`
+        // would then reset the count of failures after which bulk deletes are turned off.
         if names.is_empty() {
             return Ok(());
         }

@@ -214,7 +214,7 @@ async fn check_and_fence(
     // This call fails if the source has no quorum. Its metadata could then lack an existing fence.
     source.session().all_topics().await?;
     let listed = source.topics(None).await?;
-    // A topic's lineage says, among other things, whether the source refuses writes to it.
+    // A topic's lineage has a `refusal` if the source refuses writes to that topic.
     let lineages = source.lineages().await?;
     // The fences are read again, because the operator may have cancelled one while the source was
     // being contacted.
@@ -262,8 +262,8 @@ async fn fence_topics(
     let to = task.node.image().cluster_id().to_string();
     let request = site::Request::Fence { topics: topics.clone(), to: to.clone() };
     let reply = match source.send_command::<IgnoredAny>(&task.name, Command::Site(request)).await {
-        // An older release lacks this request. `Move` also makes it refuse writes, but it does not
-        // report that as a fence.
+        // A source that runs an older release does not know the `Fence` request. `Move` also makes
+        // it refuse writes, but that source does not report the topics as fenced.
         Err(Error(cause)) if cause.contains(site::UNKNOWN_REQUEST) => {
             source.send_command(&task.name, Command::Move { topics, to: Some(to) }).await?
         }

@@ -5,16 +5,14 @@
 //! writes to the bucket. A node that finds an unknown claim is *fenced*.
 //!
 //! A copy of an idle or stopped cluster looks like a restart, and its original then looks like an
-//! outdated copy. So the keeper (the node that writes the catalog) *watches* the bucket's claim,
-//! and every fenced node writes a *dispute*, which blocks deletions. The bucket also stores a
-//! waiting period, the *notice*. It gives the holder time to detect a takeover and write a dispute.
+//! outdated copy. So one node keeps reading the bucket's claim, and every fenced node writes a
+//! *dispute*, which blocks deletions. The bucket also stores a waiting period, the *notice*. It
+//! gives the holder time to detect a takeover and write a dispute.
 //!
 //! Invariant: after its start, a node waits for the stored notice before it deletes records from
 //! the bucket. It deletes none while the bucket has another copy's dispute.
 //!
-//! A cluster's objects are under one *prefix* of the bucket, and the catalog lists them. To *leave*
-//! is to move to a new prefix. `Tiering::competitors` holds what this node knows of disputes and of
-//! the notice.
+//! `Tiering::competitors` holds what this node knows of disputes and of the notice.
 
 use super::competitors::{NOTICE_MS_MAX, dispute_name};
 use super::proof::AccessIntent;
@@ -35,9 +33,10 @@ const CLAIM_READS_PER_NOTICE: u64 = 4;
 struct Dispute {
     /// A number that its author has committed as a claim, and by which it recognises the dispute.
     number: u64,
-    /// Whether the dispute stays when its author moves to another prefix. It stays if the author
-    /// lost the bucket while running, because the author is then likely the original. It also stays
-    /// if it overwrote an earlier dispute.
+    /// Whether the dispute stays when its author *leaves*, which is to move to a new prefix of the
+    /// bucket for its objects. It stays if the author lost the bucket while running, because the
+    /// author is then likely the original. It also stays if it overwrote an earlier dispute,
+    /// because the bucket holds only one, and removing it would withdraw the earlier objection too.
     survives_leaving: bool,
 }
 
@@ -253,8 +252,9 @@ impl Tiering {
             .await;
             let is_keeper = self.metadata.image().bucket_keeper() == Some(self.host.node);
             let is_disputed = self.competitors.is_disputed();
-            // Normally only the keeper reads. During a dispute every node does, so that its health
-            // report soon shows when the dispute has ended.
+            // Normally only the keeper reads, which is the node that writes the bucket's catalog of
+            // the cluster's objects. During a dispute every node does, so that its health report
+            // soon shows when the dispute has ended.
             let is_due = has_failed
                 || ((is_keeper || is_disputed) && self.is_claim_read_due(last))
                 || (is_disputed && last.elapsed() >= Duration::from_millis(BACKOFF_MS_MAX));
@@ -265,8 +265,9 @@ impl Tiering {
             let read = async {
                 self.check_claim(prefix, AccessIntent::Watch).await?;
                 self.refresh_is_disputed(store, prefix).await?;
-                // While deletions are blocked, the stored notice is not updated. It might get
-                // shorter, and nodes that start now must wait for the longer one too.
+                // While deletions are blocked, the stored notice is not replaced by this cluster's,
+                // which may be shorter. A node that starts now would wait only for the shorter one,
+                // and could delete records before the other copy has written its dispute.
                 if self.competitors.blocks_deletions() {
                     return Ok(());
                 }

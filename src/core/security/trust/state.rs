@@ -128,8 +128,9 @@ impl CredentialState {
                 let Issuance { names, lifetime_s } = issuance;
                 let node_certificate =
                     keyring.signer().issue(&subject, names, now_s, *lifetime_s)?;
-                // The certificate for joining nodes comes from the newest CA, which join tokens
-                // name.
+                // This node shows a separate certificate to joining nodes. It comes from the newest
+                // CA, because a join token names that CA, while early in a rotation the previous CA
+                // still issues `node_certificate`.
                 let join_certificate = keyring.newest().issue(&subject, &[], now_s, *lifetime_s)?;
                 let [key, join_key] = [&node_certificate, &join_certificate].map(|issued| {
                     tls::key_pair(issued.chain.as_bytes(), issued.key.as_bytes(), "the certificate")
@@ -158,8 +159,9 @@ impl CredentialState {
     /// Whether the certificate is due for renewal, or the operator's files have changed.
     fn is_stale(&self, issuance: &Issuance, now_s: i64) -> Result<bool, Error> {
         match &self.source {
-            // A certificate is renewed after two thirds of its lifetime. It is also renewed if the
-            // clock was set far back, because it might then not be valid yet.
+            // A certificate is renewed after two thirds of its lifetime. It is valid from
+            // `BACKDATE_S` before it was issued, so it is also renewed if the clock was set back to
+            // more than `BACKDATE_S / 2` before its issue.
             Source::BuiltIn(_) => {
                 let fresh = -BACKDATE_S / 2..issuance.lifetime_s * 2 / 3;
                 Ok(!fresh.contains(&(now_s - self.created_at_s)))

@@ -29,9 +29,10 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// The recovery checkpoint holds the idempotency keys of HTTP writes. For each key, this many bytes
-/// must be appended to the log between two checkpoints. It is about twice what a key adds to the
-/// file.
+/// The recovery checkpoint holds the idempotency keys of HTTP writes. So at least
+/// `keys * INTERVAL_BYTES_PER_KEY` bytes must be appended to the log between two checkpoints. A key
+/// adds about 56 bytes to the file, so the keys take at most about half as many bytes as the
+/// records between two checkpoints.
 const INTERVAL_BYTES_PER_KEY: usize = 112;
 
 /// A write of the leader epochs and the recovery checkpoint. It is made under the log's lock, run
@@ -142,8 +143,9 @@ impl Checkpointer<'_> {
         // A log without records has nothing to recover, and its first file would cost two syncs.
         let is_unused = self.segments.end() == Offset::ZERO && self.checkpoints.epochs_crc() == 0;
         let is_due = self.epochs.dirty && !is_unused;
-        // Epochs inside a corrupt range are guesses, and the corruption ledger says so. They must
-        // not be written before the ledger is saved.
+        // Recovery guesses the epochs inside a corrupt range, and only the corruption ledger
+        // records that they are guesses. If the epochs were written before the ledger is saved, the
+        // next open after a crash could take them for proven.
         if is_due && !self.corruption.is_saved() {
             return Ok(None);
         }

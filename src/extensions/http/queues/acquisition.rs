@@ -170,8 +170,8 @@ impl Acquisition {
                 if self.bytes >= UNPACKED_BYTES_MAX {
                     break Verb::Revoke;
                 }
-                // The reservation grows by all that is unpacked so far, because jobs keep their
-                // batches in memory.
+                // The reservation must also cover the `self.bytes` that are unpacked so far. These
+                // include records that are no jobs, because a job keeps its whole batch in memory.
                 memory.record_excess(self.bytes);
                 if !memory.try_reserve() {
                     if !self.jobs.is_empty() {

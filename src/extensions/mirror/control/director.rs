@@ -101,8 +101,9 @@ pub(crate) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
         Box::pin(broker_settings::compare(task, source)),
         Box::pin(quotas::compare(task, source))
     );
-    // The operator may waive any of these items, even a failure to read them, because some services
-    // that speak Kafka's protocol cannot report settings or quotas at all.
+    // The operator may waive any of these items, so that it does not block a promotion. That
+    // includes a failure to read them, because some services that speak Kafka's protocol cannot
+    // report settings or quotas at all.
     let items = [
         failure_as_gap(source, "settings", settings).await?,
         failure_as_gap(source, "quotas", quotas).await?,
@@ -110,8 +111,8 @@ pub(crate) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
     Ok(items.concat().into_iter().map(|finding| Item { is_waivable: true, ..finding }).collect())
 }
 
-/// When the next round is due. The pause is four times as long as the last round took, within fixed
-/// bounds.
+/// When the next round is due. The pause is four times as long as the last round took, but between
+/// 1 and 15 times `ROUND_INTERVAL`.
 fn next_round_time(began: Instant) -> Instant {
     Instant::now() + (4 * began.elapsed()).clamp(ROUND_INTERVAL, 15 * ROUND_INTERVAL)
 }
@@ -278,8 +279,8 @@ impl Director {
     }
 
     /// Notes the times at which the end offsets of the source's topics move. This cluster's
-    /// partition leaders report those offsets. A promotion uses this to tell whether producers are
-    /// still running.
+    /// partition leaders report those offsets. A promotion uses these times to tell whether
+    /// producers are still running.
     async fn watch_source_end_offsets(&self) {
         let task = &self.task;
         while self.mirror_matches(|mirror| !mirror.is_paused && mirror.intake != Intake::Closed) {

@@ -206,8 +206,9 @@ impl Follower {
             .map(|pending_source_end| pending_source_end.1);
         if let Some(at) = (source_end <= copied).then_some(now).or(reached) {
             self.checkpoint.synced_at = Some(at);
-            // The source keeps later tombstones for `delete.retention.ms`. Only half of that is
-            // relied on, to allow for differences between the clocks and changes of the config.
+            // The copy has all tombstones from before `at`, and the source keeps later ones for
+            // `delete.retention.ms`. So none can be missed before `at + ms`. `safe_until` is only
+            // `at + ms / 2`, to allow for differences between the clocks and changes of the config.
             self.checkpoint.safe_until =
                 self.tombstone_ms.map(|ms| TimestampMs(at.0.saturating_add(ms / 2)));
         }
@@ -226,9 +227,10 @@ impl Follower {
             self.next_stage();
         } else if self.check_gap_or_stop(start) {
             // The source has deleted records that were never copied, possibly with the markers of
-            // the transactions that are open here. Those are aborted, with each marker at one of
-            // the skipped offsets. If there are too few offsets, the partition is copied afresh. A
-            // transaction that continues at the source begins again with its next batch.
+            // the transactions that are open here. Those transactions are aborted here, and each
+            // abort marker takes one of the skipped offsets in `end..start`. If there are more open
+            // transactions than such offsets, the partition is copied afresh. A transaction that
+            // continues at the source begins again with its next batch.
             if self.rewriter.open_transactions() as i64 > start.since(end) {
                 return Effect::CopyAfresh;
             }

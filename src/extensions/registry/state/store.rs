@@ -1,14 +1,13 @@
 //! The registry's entries, with indexes for every query.
 //!
-//! Invariant: [`Store::set`] gives the same state for any order of keys, because log compaction
-//! removes some records and keeps others. Each call costs a few map operations, so loading n
-//! records takes O(n log n).
+//! Invariant: [`Store::set`] gives the same state for any order of keys, because a load of the
+//! compacted log sees only each key's last record, so that a version may come before the schema
+//! that it names. Each call costs a few map operations, so loading n records takes O(n log n).
 //!
 //! An entry is a schema, a version, or the config or mode of a *scope*: a subject, a context or the
 //! whole registry. An entry's *serial* is its position in the order of creation.
 //!
-//! A *context* is a namespace of subjects and schema ids, as in Confluent's registry. A *GUID* is a
-//! hash that identifies a schema's content in any context.
+//! A *context* is a namespace of subjects and schema ids, as in Confluent's registry.
 
 use super::record::{Config, Content, Entry, Key, Mode, SchemaEntry, StoredEntry, VersionEntry};
 use super::subject::{self, Name, context_of, qualify};
@@ -43,7 +42,8 @@ pub struct Store {
     configs: BTreeMap<Name, (u64, Config)>,
     /// The modes with their serials, by scope.
     modes: BTreeMap<Name, (u64, Mode)>,
-    /// The GUID, context and id of each schema that is not hard-deleted.
+    /// The GUID, context and id of each schema that is not hard-deleted. A *GUID* is a hash that
+    /// identifies a schema's content in any context.
     guids: BTreeSet<(Guid, Name, i32)>,
     /// The id, subject and number of each version. The subject implies the id's context.
     uses: BTreeSet<(i32, Name, i32)>,

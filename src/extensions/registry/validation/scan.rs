@@ -100,9 +100,10 @@ impl<'a> Scan<'a> {
         response: Result<Arc<RegisteredSchema>, String>,
     ) {
         if let Some(part) = &mut self.parts[missing.part] {
-            // If the leader does not answer the recheck of a cached id, the lookup returns the old
-            // cached response. So the result of a recheck never counts as fresh. That matters
-            // because only a fresh response may reject a record for lacking a subject.
+            // If the id was looked up because its cached response was too old, `response` may be
+            // that old one again, which the lookup returns if the leader does not answer. So it
+            // does not count as `Fresh`. A `Fresh` response that lacks a subject rejects the
+            // record, and the subject may have been registered since the old response.
             let lookup = match response {
                 Ok(registered) if missing.stale.is_some() => SchemaLookup::Cached(registered),
                 response => SchemaLookup::Fresh(response),

@@ -363,8 +363,9 @@ impl<'a> Replicas<'a> {
         if !topics.topics.values().all(|topic| is_in_sync(topic))
             && let Some(earlier) = self.moving_within_timeout().await
         {
-            // A move may end or begin around a listing of topics, so moves are read before and
-            // after it.
+            // The moves are read both before and after the topics. A single read could miss a move
+            // that ends just after the topics are listed, or begins just before, and its new
+            // replicas would look as if they fell behind.
             topics = self.admin.all_topics().await.unwrap_or(topics);
             moves.add(earlier);
             moves.add(self.moving_within_timeout().await.unwrap_or_default());

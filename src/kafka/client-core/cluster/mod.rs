@@ -152,8 +152,9 @@ impl Cluster {
                 return Err(Error::Settings("the bootstrap list is empty".to_owned()));
             }
             if security.tls().is_some() || security.credentials().is_some() {
-                // A process seeds its generator on first use, which takes about 0.1 s of CPU. On a
-                // busy machine, that would use up the time that a broker has to respond.
+                // The secure random generator is seeded on first use, which takes about 0.1 s of
+                // CPU. This call does that now. During the first handshake it would count against
+                // the timeout, which could then expire on a busy machine.
                 let _: [u8; 1] = purlin_security::random();
             }
             let cluster = Arc::new_cyclic(|weak_self| Self {
@@ -410,8 +411,8 @@ impl Cluster {
         Backoff::new(self.options.retry_backoff_ms)
     }
 
-    /// Forgets all topics, so that the next metadata is accepted even if its epochs are older, as
-    /// after a rollback of the cluster.
+    /// Forgets all topics, so that the next metadata is accepted even if its leader epochs are
+    /// lower than the known ones, as after the cluster was restored from an older copy.
     pub fn forget_topics(&self) {
         self.lock().snapshot.topics.clear();
     }

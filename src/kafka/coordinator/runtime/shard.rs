@@ -290,8 +290,9 @@ impl<M: Machine> Shard<M> {
             }
         }
         let image = self.metadata.image();
-        // The machine may expire data only if `now` is trusted. That value itself is checked,
-        // because the clock may have been corrected since it was read.
+        // The machine may expire data only if the wall time `now.time` is trusted. Asking whether
+        // the clock is trusted now would not do: it may have been ahead when `now` was read, and
+        // have been corrected since.
         let is_trusted = self.clock.expiry_time(now.time) == Some(now.time);
         serving.machine.limit_expiry(image.state(), is_trusted);
         let output = serving.machine.tick(now, &ImageTopics(&image));
@@ -300,7 +301,8 @@ impl<M: Machine> Shard<M> {
     }
 
     /// Checks that the partition can commit records now. When it can again after a stall, the
-    /// machine's timers are postponed by the length of the stall.
+    /// machine's timers are postponed by the length of the stall, so that no member times out while
+    /// the shard was refusing its requests.
     fn check_can_commit(&self, serving: &mut ServingState<M>) -> Result<(), Error> {
         let now_ms = self.clock.monotonic_ms();
         match self
@@ -326,7 +328,9 @@ impl<M: Machine> Shard<M> {
     pub(crate) fn topics_changed(self: &Arc<Self>, change: &TopicsChange) {
         let mut state = self.lock();
         let State::Serving(serving) = &mut *state else { return };
-        // The newest image is used, because a commit may name a topic that an older one lacks.
+        // The newest image is used, and not the one that brought `change`. The machine may already
+        // hold an offset commit for a topic that was created since, and in the older image that
+        // topic would seem deleted.
         let image = self.metadata.image();
         let output = serving.machine.topics_changed(self.now(), &ImageTopics(&image), change);
         // A failure ends the shard; loading it again looks at the topics anew.

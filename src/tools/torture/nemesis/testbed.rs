@@ -91,7 +91,8 @@ impl Testbed {
         self.plan.stop.has_begun() || self.recorder.is_full()
     }
 
-    /// Waits for about `percent` percent of the fault interval, but not past `until`.
+    /// Waits for a random time between 0.5 and 1.5 times `plan.interval * percent / 100`, but not
+    /// past `until`.
     pub(super) async fn pause(&mut self, until: Instant, percent: u64) {
         let interval = self.plan.interval;
         let most_ms = u64::try_from(interval.as_millis()).unwrap_or(u64::MAX) * percent / 100;
@@ -209,8 +210,8 @@ impl Testbed {
         self.run_command_with_stdout(words, Stdio::null()).await
     }
 
-    /// Runs a command with `--force`, if the binary has that flag, because the command would
-    /// otherwise refuse during another fault.
+    /// Runs a command with `--force`, without which it would refuse to act while another fault has
+    /// degraded the cluster. The flag is left out if the binary under test does not know it.
     pub(super) async fn run_forced(&self, words: &[&str]) -> Result<bool, Error> {
         let mut forced = words.to_vec();
         forced.extend(["--force", "--help"]);

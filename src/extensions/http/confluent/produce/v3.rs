@@ -222,8 +222,8 @@ impl Upload {
             }
         }
         if self.buffer.len() > UNRESERVED_BYTES_MAX {
-            // Twice the buffer's size is reserved, because the records are also copied into
-            // batches.
+            // Twice the buffer's size is reserved, because each record is held both here and in the
+            // record batch that is built from it.
             let bytes = 2 * self.buffer.len();
             let bytes_max = 2 * BODY_BYTES_MAX;
             self.call

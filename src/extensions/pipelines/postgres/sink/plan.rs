@@ -210,8 +210,9 @@ fn merged_steps<'a>(tables: &[Table], changes: &'a [Change<'a>], condition: &str
     builder.steps
 }
 
-/// Deletes from all truncated tables in one statement, because foreign keys are checked at its end.
-/// TRUNCATE would need another privilege, and would hide the rows from older snapshots.
+/// Deletes from all truncated tables in one statement, because PostgreSQL checks foreign keys at
+/// the end of each statement, and the tables may refer to each other. TRUNCATE would need another
+/// privilege, and a reader whose transaction began earlier would see the table as empty.
 fn truncate_step<'a>(tables: &[Table], truncated: &[usize], condition: &str) -> Option<Step<'a>> {
     let delete =
         |table: &usize| format!("t{table} AS ({})", truncate_sql(&tables[*table], condition));

@@ -4,10 +4,8 @@
 //! stream runs up to a new snapshot, from which the copy resumes. Until then, only changes to rows
 //! that the topic already holds become events, because the snapshot has the other rows in their
 //! newer state. If the copy only repeats an earlier one, the topic holds all rows, so all changes
-//! become events. A table is *stale* if it was altered, and must be copied again. Here the
-//! *catalog* is PostgreSQL's system catalog, and a *partition* is part of a PostgreSQL table, not
-//! of a topic. A table's *identity* is its replica identity, the columns of an old row that the WAL
-//! has. A *digest* is a hash that stands for a row.
+//! become events. A table is *stale* if it was altered, and must be copied again. Here a
+//! *partition* is part of a PostgreSQL table, not of a topic.
 
 use super::POSTGRES_EPOCH_MS;
 use super::definition::Definition;
@@ -65,11 +63,13 @@ struct Relation {
     has_full_identity: bool,
     /// Whether it is going to be copied again, since `table` has other columns or values.
     is_stale: bool,
-    /// The table's partitions whose replica identity is not full.
+    /// The table's partitions whose replica identity is not full, so that the WAL has only some
+    /// columns of their old rows.
     partitions: PartitionIdentities,
     /// The columns as the stream has described them.
     columns: Vec<ColumnInfo>,
-    /// For a partitioned table, the end of the WAL when it was last compared with the catalog.
+    /// For a partitioned table, the end of the WAL when its columns were last compared with
+    /// PostgreSQL's system catalog.
     compared_at_lsn: Option<Lsn>,
 }
 
@@ -266,9 +266,10 @@ impl Stream {
         output: &mut Output<'_>,
     ) -> Result<(), Error> {
         let Output { source_context, position, .. } = output;
-        // A repeated description needs no new reading of the catalog. The server describes a table
-        // again for each of its partitions, and the last reading, which is newer than this point of
-        // the WAL, has covered them all.
+        // The server describes a partitioned table again for each of its partitions. An unchanged
+        // description needs no new comparison with the catalog while the stream is before
+        // `compared_at_lsn`, because the last comparison already saw every alteration up to that
+        // LSN.
         if let Some(known) = self.relations.get(&oid)
             && (known.has_full_identity, &known.columns) == (is_full, &columns)
             && position.lsn < known.compared_at_lsn
@@ -290,8 +291,9 @@ impl Stream {
         let Some(relation) = Relation::new(source_context, position, oid, is_full, columns).await?
         else {
             // The changes identify no row and cannot be published, so only the new copy will have
-            // their effect. The table is reset, so that the copy is not marked as a repeat, which
-            // some sinks skip.
+            // their effect. The table is reset, so that the new copy counts as its first. Some
+            // sinks skip a copy that is marked as repeating an earlier one, and would miss these
+            // changes.
             position.reset(oid);
             return Ok(());
         };
@@ -456,8 +458,8 @@ impl Relation {
         }
     }
 
-    /// Returns the row's digest without generated columns, which some publications send but a copy
-    /// leaves out.
+    /// Hashes the row without generated columns, which some publications send but a copy leaves
+    /// out.
     fn keyless_digest(&self, row: &[ColumnData]) -> String {
         let generated = || self.table.columns.iter().filter(|column| column.is_generated);
         let is_copied = |sent: &ColumnInfo| generated().all(|column| column.name != *sent.name);
@@ -465,7 +467,8 @@ impl Relation {
         keyless::digest(cells.map(|(_, cell)| cell))
     }
 
-    /// Whether an old row may have only its key, although the table's identity is full.
+    /// Whether an old row may have only its key, although the table's replica identity is full.
+    /// That happens if the row is from a partition whose own replica identity is not.
     fn is_partial(&self, old: &[ColumnData]) -> Result<bool, Error> {
         let is_partial =
             self.has_full_identity && self.partitions.may_be_partial(&self.columns, old);

@@ -6,7 +6,8 @@
 //! displaced.
 //!
 //! A truncation event of a source table concerns every key. Its writer put it into each partition
-//! that it knew, so only the rows of partitions that were added later could overtake it.
+//! that it knew, so it is out of order only with partitions that were added later. The sink could
+//! apply a newer row from such a partition first, and the truncation would then delete that row.
 //!
 //! A key is a *suspect* if a scan has found that it may be in several partitions. A *truncation*
 //! deletes all rows of a table, and its *copies* are its events in the different partitions.

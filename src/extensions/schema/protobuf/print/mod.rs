@@ -87,7 +87,9 @@ fn block(head: &str, parts: impl IntoIterator<Item = String>) -> String {
 }
 
 struct Printer<'a> {
-    /// Lists the map entry messages that precede another nested message, and so affect its index.
+    /// Tells which map entries are printed as `message` declarations instead of `map<>` fields.
+    /// Confluent's Java client counts only such declarations, so it would otherwise give the nested
+    /// messages after an entry other indexes.
     layout: &'a Layout,
     normalize: bool,
     proto3: bool,
@@ -234,7 +236,9 @@ impl Printer<'_> {
         )
     }
 
-    /// Prints the messages that must be declared before `member` declares a hidden one.
+    /// If `member` is a map or a group, prints the messages whose indexes are below that of its
+    /// hidden message. They must precede the field in the text, because the order of declarations
+    /// decides the indexes.
     fn messages_before(&self, member: &Member<'_>, scope: &mut Scope<'_>) -> String {
         let mut out = String::new();
         if member.hidden_message().is_some() {

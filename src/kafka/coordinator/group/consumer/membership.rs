@@ -63,9 +63,10 @@ impl ConsumerGroups<'_> {
         is_reassigned || has_revoked
     }
 
-    /// Revokes the partitions of topics that the member no longer subscribes to. This applies only
-    /// while it is already revoking others, because it would otherwise keep them until that ends.
-    /// Returns `None` if nothing changes.
+    /// Revokes the partitions of topics that the member no longer subscribes to. This is needed
+    /// only for a member that is already revoking other partitions. `reconcile` leaves such a
+    /// member's assignment unchanged until that revocation ends, so it would keep the unsubscribed
+    /// topics until then. Returns `None` if nothing changes.
     fn revoke_unsubscribed(&mut self, step: &mut Step<'_>, name: &Str, id: &Str) -> Option<()> {
         let Some(Group::Consumer(group)) = self.table.groups.get(name) else { return None };
         let member = group.members.get(id).filter(|member| member.is_revoking())?;

@@ -131,8 +131,9 @@ impl Simulation {
             (false, _) => drop(self.script.create_topic(name, PARTITIONS)),
             (true, true) => self.script.delete_topic(name),
             (true, false) => {
-                // The topic is created again only if all its offsets have a topic id. An offset
-                // without one could not be told from an offset of the new topic.
+                // The topic is created again only if all its offsets have a topic id. The next
+                // coordinator never sees the deletion, so it would take an offset without an id for
+                // one of the new topic, and keep it.
                 let of_topic = self.model.iter().filter(|(row, _)| row.1 == topic);
                 let any_lacks_topic_id = of_topic.clone().any(|(_, known)| known.lacks_topic_id);
                 self.script.topics.delete(name);
