@@ -3,13 +3,8 @@
 //!
 //! A *cut* is the offsets of all groups and partitions as of one moment, read while transaction
 //! commits are paused. A *restore point* (or *point*) is a cut whose records are in the bucket. The
-//! *keeper*, the one node that takes points, stores it there in the *catalog*. A topic that a point
-//! leaves out *lags*: it keeps its offsets from an earlier point. Another *copy of the cluster* is
-//! one with the same id that has written to the same bucket.
-//!
-//! A topic is *slow* if its uploads take so long that points go on without it. A *tie* lists the
-//! topics and the shards of consumer groups that one transaction wrote to. They must lag together.
-//! An *order* asks a leader to upload one partition up to the cut.
+//! one node that takes points stores it there in the *catalog*. A topic that a point leaves out
+//! *lags*: it keeps its offsets from an earlier point.
 
 use super::consistent_cut::{CutOffsets, Leaders, OffsetPoll, saved_topics};
 use super::failure::Failure;
@@ -33,8 +28,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// If commits were paused for longer than `TOLERATED_COMMIT_PAUSE_MS`, they must then run for this
-/// many times the excess.
+/// After a cut has paused commits, they are owed `(pause - TOLERATED_COMMIT_PAUSE_MS)` times this
+/// factor of undisturbed time. A pause of 150 ms earns them 1 s.
 const DELAY_PER_EXCESS_PAUSE: u32 = 20;
 /// A pause of commits up to this length does not delay the next point.
 const TOLERATED_COMMIT_PAUSE_MS: u64 = 100;
@@ -42,8 +37,9 @@ const TOLERATED_COMMIT_PAUSE_MS: u64 = 100;
 /// their upload.
 const CUTS_LOST_TO_DELETION_MAX: u32 = 2;
 
-/// Past commit pauses add up to a total delay. The next attempt waits only for that delay divided
-/// by this number, so that one slow cut does not stop the points for long.
+/// The time that commits are still owed for all pauses is `total_delay`. The next attempt waits
+/// only for `total_delay / COMMIT_PAUSE_INSTALMENTS`, so that one slow cut does not stop the points
+/// for long.
 const COMMIT_PAUSE_INSTALMENTS: u32 = 4;
 
 /// What a new version of the catalog is based on.
@@ -61,17 +57,18 @@ struct PendingPoint {
     point: Point,
     /// The partition leaders from which the cut was read.
     leaders: Leaders,
-    /// The uploads that the point asks of each leader.
+    /// The orders for each leader. An *order* asks it to upload one partition up to the cut.
     orders: Orders,
     /// When reading the cut began.
     begun: Instant,
-    /// Whether the last point is known to come from this copy of the cluster.
+    /// Whether the last point is known to come from this cluster, and not from another *copy of the
+    /// cluster*: one with the same id that has written to the same bucket.
     continues_last_point: bool,
     /// Whether the next point could leave topics out.
     allows_lag: bool,
 }
 
-/// The keeper's state for taking one restore point after another.
+/// The state with which a node takes one restore point after another.
 #[derive(Default)]
 pub(super) struct PointScheduler {
     /// The point whose uploads are running, if any.
@@ -90,7 +87,8 @@ pub(super) struct PointScheduler {
     last_early_point_at: Option<Instant>,
     /// The recent failures that decide which topics the next point leaves out.
     lagging_topics: LaggingTopics,
-    /// The slow topics, whose uploads continue in the background.
+    /// The *slow* topics, whose uploads take so long that points go on without them. Those uploads
+    /// continue in the background.
     slow: SlowTopics,
     /// A message that names the slow topics that the points leave out.
     slow_topics_message: Option<String>,
@@ -136,7 +134,8 @@ struct PointInputs<'a> {
 
 impl PointInputs<'_> {
     /// Builds a point from these offsets, without any uploads. Lagging topics keep their offsets
-    /// from the last point.
+    /// from the last point. A *tie* lists the topics and the shards of consumer groups that one
+    /// transaction wrote to, which must lag together.
     fn draft(&self, id: u64, catalog: &Catalog, poll: &OffsetPoll, ties: &BTreeSet<Tie>) -> Point {
         let cuts = poll.iter().map(|(led, (_, row))| (led.topic, row.cut));
         let mut point = Point::new(id, catalog, cuts, |id| {
@@ -300,7 +299,8 @@ impl PointScheduler {
         if !self.slow.defer(point.id, orders, &running, *begun..Instant::now(), interval) {
             return false;
         }
-        // The leaders must learn to keep these uploads before the point is abandoned.
+        // Abandoning the point would make the leaders drop its uploads. This call first tells them
+        // to keep those of the slow topics running.
         self.poll_slow_uploads(service).await;
         true
     }

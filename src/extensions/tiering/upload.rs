@@ -2,9 +2,7 @@
 //!
 //! An *object* in the bucket consists of *blocks* of record batches, and a *manifest* lists a
 //! partition's blocks. A *round* uploads objects for one new manifest, and holds one of the node's
-//! limited permits meanwhile. A partition's *tier* is its records in the bucket.
-//!
-//! A `ManifestDraft` is the next manifest, before it is committed.
+//! limited permits meanwhile.
 
 use super::Error;
 use super::change::{ManifestDraft, PartitionTier};
@@ -22,8 +20,9 @@ use purlin_storage::Queueing;
 use std::sync::Arc;
 use tokio::sync::SemaphorePermit;
 
-/// Under an upload quota, an object holds about this many seconds' worth of the quota, because
-/// other topics' uploads must wait until the quota has let the whole object through.
+/// Under an upload quota, an object holds about `OBJECT_QUOTA_SECONDS` times the quota's bytes per
+/// second. It is kept that small because other topics' uploads must wait until the quota has let
+/// the whole object through.
 const OBJECT_QUOTA_SECONDS: u64 = 4;
 /// The most blocks in one object. This limit is reached only with tiny segments.
 const OBJECT_BLOCKS_MAX: usize = 64;
@@ -126,7 +125,9 @@ impl<'a> PartitionTier<'a> {
         let quota = self.tiering.settings(&self.tiering.metadata.image()).copy_rate_max;
         let object_bytes =
             quota.saturating_mul(OBJECT_QUOTA_SECONDS).clamp(OBJECT_BYTES_MIN, OBJECT_BYTES);
-        // The object size is a multiple of the block size, or it could exceed the admitted quota.
+        // `object_bytes` is rounded down to a multiple of the block size. An object is filled with
+        // whole blocks, so otherwise its last block would take it beyond the `bytes` that are
+        // charged to the upload quota below.
         plan.block_bytes = plan.block_bytes.min(object_bytes);
         let object_bytes = object_bytes - object_bytes % plan.block_bytes;
         let bytes = plan.bytes.min(object_bytes).min(plan.block_bytes * OBJECT_BLOCKS_MAX as u64);
@@ -164,8 +165,8 @@ impl<'a> PartitionTier<'a> {
 }
 
 impl ManifestDraft<'_> {
-    /// Uploads the records of `plan`, and adds their blocks to the manifest. After an error, the
-    /// manifest keeps the objects that were uploaded before the failed one.
+    /// Uploads the records of `plan`, and adds their blocks to this draft of the next manifest.
+    /// After an error, the draft keeps the objects that were uploaded before the failed one.
     pub(super) async fn upload(&mut self, plan: Upload) -> Result<(), Error> {
         if plan.offsets.start != self.manifest.end() {
             return Err(Error::Refused(format!(
@@ -201,8 +202,8 @@ impl ManifestDraft<'_> {
 
     /// Uploads local records until this draft ends where the committed manifest does. A repair
     /// truncates the draft to drop lost objects, and this replaces the dropped records. Otherwise
-    /// the tier would end before the offsets that the cluster's restore point (its saved state in
-    /// the bucket) relies on.
+    /// the partition's records in the bucket would end before the offsets that the cluster's
+    /// restore point (its saved state in the bucket) relies on.
     pub(super) async fn refill(&mut self, local: &LocalLog) -> Result<(), Error> {
         let PartitionTier { partition, epoch, bounds, home, .. } = self.tier;
         let Some(Pointer { end, .. }) =

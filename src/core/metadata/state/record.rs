@@ -40,15 +40,9 @@
 //! Numbers in keys are big-endian, so that keys sort as numbers do. Values are in the form of
 //! [`super::codec`].
 //!
-//! A *pin* keeps a rebalance from moving a partition, and a hard one also stops self-healing. The
-//! *bucket* is the cluster's object storage, and a *receipt* notes whether deleted records had
-//! reached it. A *mirror* copies topics from another cluster. A *link* ties a topic to its
-//! counterpart there, a *fence* makes the source refuse writes after a failover, and a *rewind* is
-//! a mirror's decision to truncate its copy of a partition.
-//!
-//! A *membership* puts a user into an access group. A node holds a *lost history* if it has
-//! returned with committed metadata entries that the cluster has lost. Below a *horizon*,
-//! compaction may have removed tombstones.
+//! A *mirror* copies topics from another cluster. A *link* ties a topic to its counterpart there,
+//! and a *fence* makes the source refuse writes after a failover. A *membership* puts a user into
+//! an access group.
 //!
 //! Invariants: [`visit`] and [`Loader`] are each other's inverse; applying the result of
 //! [`changes`] to the first state's records gives those of the second.
@@ -115,6 +109,8 @@ impl TopicRecord {
     }
 }
 
+/// The key of a topic's hard pins. A *pin* keeps a rebalance from moving a partition, and a hard
+/// one also keeps self-healing from doing so.
 fn hard_pins_key(topic: TopicId) -> Vec<u8> {
     [&b"a"[..], &topic.0].concat()
 }
@@ -160,6 +156,7 @@ fn stored_healing(state: &State) -> Option<&Healing> {
     Some(&*state.healing).filter(|stored| **stored != Healing::default())
 }
 
+/// The key of the decisions about the *bucket*, which is the cluster's object storage.
 fn bucket_key() -> Vec<u8> {
     b"u".to_vec()
 }
@@ -168,6 +165,7 @@ fn stored_bucket(state: &State) -> Option<&BucketState> {
     Some(&*state.bucket).filter(|stored| **stored != BucketState::default())
 }
 
+/// The key of the *receipts*, each of which notes whether deleted records had reached the bucket.
 fn receipts_key() -> Vec<u8> {
     b"u\0".to_vec()
 }
@@ -176,7 +174,8 @@ fn stored_receipts(state: &State) -> Option<&Receipts> {
     Some(&*state.receipts).filter(|all| !all.is_empty())
 }
 
-/// The key of the set of nodes that hold a lost history.
+/// The key of the set of nodes that hold a *lost history*. Such a node has returned with committed
+/// metadata entries that the cluster has lost.
 fn lost_history_key() -> Vec<u8> {
     b"z".to_vec()
 }
@@ -221,10 +220,13 @@ fn commit_key(topic: TopicId, index: PartitionIndex) -> Vec<u8> {
     [&b"k"[..], &topic.0, &index.0.to_be_bytes()].concat()
 }
 
+/// The key of the *horizon*, the offset below which compaction may have removed tombstones.
 fn tombstone_horizon_key(topic: TopicId, index: PartitionIndex) -> Vec<u8> {
     [&b"T"[..], &topic.0, &index.0.to_be_bytes()].concat()
 }
 
+/// The key of the latest *rewind*, which is a mirror's decision to truncate its copy of the
+/// partition.
 fn rewind_key(topic: TopicId, index: PartitionIndex) -> Vec<u8> {
     [&b"q"[..], &topic.0, &index.0.to_be_bytes()].concat()
 }

@@ -113,8 +113,9 @@ impl Log<'_> {
                 timeout(STALL_TIMEOUT, read).await.unwrap_or_else(|_| fail_unreadable(offset))
             }
             Self::Source(task, source, topic, index) => {
-                // A read takes only a sixteenth of the mirror's bytes per second, because several
-                // comparisons run at once and share that limit with the copying.
+                // `rate` is the mirror's limit on this node, in bytes per second. One read asks for
+                // only `rate / 16` bytes, because several comparisons run at once and share that
+                // limit with the copying.
                 let bytes = (rate_limit::rate(task) / 16).clamp(2, BYTES);
                 let row =
                     source.read(topic, index, offset, bytes, Isolation::ReadCommitted).await?;

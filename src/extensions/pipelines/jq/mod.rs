@@ -102,7 +102,8 @@ pub(super) struct Transform {
     /// How many records are still to be sent one by one, to find the one that ended the process.
     records_to_isolate: usize,
     /// The `fault_stage` to give the next bad record. It tells whether the filter has dropped a
-    /// record since the last bad one, which affects the count of consecutive bad records.
+    /// record since the last bad one. If so, the filter evidently works, and its earlier failures
+    /// no longer count towards the limit on consecutive bad records.
     next_fault_stage: FaultStage,
 }
 

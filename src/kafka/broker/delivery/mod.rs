@@ -2,19 +2,20 @@
 //!
 //! [`state`] makes the decisions for one share-partition, and a `Queue` does its I/O on the leader.
 //! A *job* is a record to deliver. The *store* is the share coordinator, which persists that state,
-//! and gives each leader that loads it a new fencing *token*. A *receipt* lets an HTTP caller,
-//! which has no share session, acknowledge a job that it has locked.
+//! and gives each leader that loads it a new fencing *token*.
 //!
-//! `read` offers batches to the state, and `store` keeps the coordinator's copy current.
+//! `read` offers batches to the state, and `store` writes the state's changes to the coordinator.
 //! `dead_letters` builds the *letters* that go to a dead-letter topic for records that are given
-//! up, and `append_letters` appends them on the dead-letter partition's leader. A writer searches
-//! for earlier copies of a letter to avoid duplicates, and `holds` keeps those copies from deletion
-//! meanwhile. `sessions` tracks the members, and `inspection` reads the log without a fetch.
+//! up, and `append_letters` appends them on the dead-letter partition's leader. To avoid a
+//! duplicate, the writer first searches that topic for a letter that an earlier attempt wrote, and
+//! `holds` keeps such letters from deletion meanwhile. `sessions` tracks the members, and
+//! `inspection` reads the log without a fetch.
 //!
 //! Invariants:
 //! - A queue lasts for one unbroken leadership and one token of the store.
-//! - An acknowledgement is confirmed only once it is stored. With key order or a receipt, so is a
-//!   lock.
+//! - An acknowledgement is confirmed only once it is stored. So is a lock on a job, if the group
+//!   uses key order, or if an HTTP caller, which has no share session, gets a receipt with which to
+//!   acknowledge the job.
 //! - A fetch gets records only if the store accepted the token after the fetch arrived. So a
 //!   deposed leader cannot deliver what its successor has confirmed as accepted.
 //! - No lock that another layer takes is acquired under a queue's lock.
@@ -99,8 +100,9 @@ pub struct Delivery {
     /// connections.
     peer_call_permits: Semaphore,
     queues: Mutex<BTreeMap<Key, Slot>>,
-    /// A node has at most `SHARE_PARTITIONS_MAX` queues. This shares the last quarter of them among
-    /// users, and each user gets at most a fifth of that quarter. It is `None` without ACLs.
+    /// A node has at most `SHARE_PARTITIONS_MAX` queues. Once three quarters of them exist, each
+    /// further queue needs one of these permits, of which one user may hold
+    /// `SHARE_PARTITIONS_MAX / 20`. It is `None` without ACLs.
     per_user_queue_permits: Option<FairSemaphore>,
     sessions: Mutex<sessions::Sessions>,
     /// The signal at which the node closes its clients' connections.
@@ -291,9 +293,9 @@ impl Delivery {
         count.min(SHARE_PARTITIONS_MAX as u64 / 2) as usize
     }
 
-    /// Unloads the surplus of idle queues. Those without a retention risk and with the least
-    /// backlog go first, since their metrics matter least. The share coordinator has their state,
-    /// so the next fetch loads them as it would after a change of leader.
+    /// Unloads the surplus of idle queues. Those whose records retention does not threaten, and
+    /// with the least backlog, go first, since their metrics matter least. The share coordinator
+    /// has their state, so the next fetch loads them as it would after a change of leader.
     fn unload_idle(&self) {
         let queues = self.loaded_queues();
         let surplus = queues.len().saturating_sub(self.idle_unload_threshold());

@@ -64,7 +64,8 @@ impl Cluster {
                     }
                     Err(error) if is_tls_or_login_failure(&error) => refusal = Some(error),
                     Err(error) => {
-                        // Another program listens there; it will not turn into a broker.
+                        // A protocol error means that a program other than a broker listens there.
+                        // If that is so at every address, another round is pointless.
                         only_non_brokers &= matches!(error, Error::Protocol { .. });
                         record_attempt(&mut attempts, address, &error);
                     }
@@ -120,7 +121,9 @@ impl Cluster {
     /// [`Self::unless_gone`], so that it is not compiled again for each type of response.
     async fn until_replaced<'a>(&self, connection: &Connection, topics: impl Fn() -> Vec<&'a str>) {
         if self.lock().snapshot.node_at(connection.address()).is_none() {
-            // The broker advertises another address, so metadata cannot show that it is gone.
+            // The metadata lists no broker at this connection's address, as when the broker
+            // advertises another one. The address's absence then says nothing about whether the
+            // broker is gone.
             return std::future::pending().await;
         }
         let suspect_after = Duration::from_millis(CLIENT_SUSPICION_MS);

@@ -171,8 +171,9 @@ impl Shares {
         self.run(Operation::Check { key, token }).await.map(drop)
     }
 
-    /// The ranges whose dead letters the owner may write to `topic`, in ascending order. Those
-    /// outside `first..=last` may be missing.
+    /// The offset ranges of the records that wait for their dead letters, in ascending order. Only
+    /// those within `first..=last` are sure to be included. Fails unless the owner with `token` may
+    /// write those letters to `topic` now.
     pub async fn due_letters(
         self: &Arc<Self>,
         key: Key,
@@ -186,8 +187,9 @@ impl Shares {
         }
     }
 
-    /// Asks each shard from which offsets the dead-letter partitions must be kept. A new leader may
-    /// search from there for dead letters that were already written. Returns `None` unless all
+    /// Asks each shard from which offsets the dead-letter partitions must be kept from deletion and
+    /// compaction. The next owner of a share-partition may search from there for the dead letters
+    /// that its predecessor wrote, so that it does not write them twice. Returns `None` unless all
     /// shards respond. The caller bounds the wait.
     pub async fn holds(self: &Arc<Self>) -> Option<Vec<Holds>> {
         let image = self.runtime.local.metadata.image();

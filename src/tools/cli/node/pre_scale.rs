@@ -79,7 +79,7 @@ pub(super) async fn run(args: PreScaleArgs) -> Result<(), Failure> {
         return Ok(());
     }
     hosts.retain(|host| surplus.has_host(host));
-    // This refers only to the surplus pods.
+    // Whether no surplus pod runs a node. The pods that stay may well be running.
     let all_are_down = hosts.is_empty();
 
     let query = async {

@@ -92,14 +92,14 @@ impl PowerDisk {
         Ok(disk)
     }
 
-    /// Puts a real file system on the disk, which has to be empty, and mounts it at `at`. It loses power
-    /// with the disk, and recovers by itself.
+    /// Puts a real file system on the disk, which has to be empty, and mounts it at `at`. It loses
+    /// power with the disk, and recovers by itself.
     ///
     /// # Errors
     /// When the programs for that are missing, or mounting fails.
     pub fn format(&mut self, kind: FileSystem, at: &Path) -> io::Result<()> {
-        // Writes are torn only between whole blocks from now on, because no current disk would tear
-        // the file system's superblock.
+        // Writes are torn only between whole blocks from now on, as on current disks. With 512-byte
+        // sectors, a power cut could tear the file system's superblock.
         lock(&self.volume).sector_bytes = BLOCK_BYTES;
         self.above = Some(loop_file_system::LoopFileSystem::make(kind, &self.at, at)?);
         Ok(())

@@ -101,7 +101,8 @@ pub(super) struct Timeline {
     pub(super) end_s: f64,
     /// When the last fault was healed.
     pub(super) healed_s: Option<f64>,
-    /// The lane of each node, by the number in its log's name, or by its id in a `--cluster`.
+    /// The lane of each node, by the `N` of its file `node-N.log`. The nodes of an external cluster
+    /// (`--cluster`) have no such number, and go by their node ids.
     pub(super) lanes: BTreeMap<u64, Lane>,
     /// Whether the history records which nodes led partitions.
     pub(super) has_leaders: bool,
@@ -126,7 +127,8 @@ impl Timeline {
         for span in Starvation::of(ops).spans_ns() {
             let span = Span { from_s: seconds(span.start), to_s: seconds(span.end) };
             match timeline.starved.last_mut() {
-                // Consecutive samples are a few milliseconds apart, so spans that close are merged.
+                // Each span is one sample of the CPU probe, and consecutive samples are a few
+                // milliseconds apart. Spans with a gap of less than 0.1 s are therefore merged.
                 Some(last) if span.from_s - last.to_s < 0.1 => last.to_s = span.to_s,
                 _ => timeline.starved.push(span),
             }

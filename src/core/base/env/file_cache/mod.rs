@@ -176,8 +176,9 @@ impl Registry {
             false => Some((entry.is_dirty(), entry.last_used(), entry.id)),
         };
         let mut ranks: Vec<_> = self.open.values().filter_map(|entry| rank(entry)).collect();
-        // Ranking visits every open file, so the batch grows with their number. It is capped only
-        // if it includes files that need a sync.
+        // Ranking visits every open file, so a sixteenth of them is closed at once to spread that
+        // cost. The batch may exceed `CLOSE_BATCH_FILES_MAX` only if none of its files needs a
+        // sync.
         let clean = ranks.iter().filter(|(is_dirty, ..)| !is_dirty).count();
         let count = (ranks.len() / 16).clamp(1, clean.max(CLOSE_BATCH_FILES_MAX));
         if count < ranks.len() {

@@ -163,8 +163,9 @@ fn attach(
     attachment: Attachment,
     deadline: Instant,
 ) -> Result<PendingCommit, ProduceFailure> {
-    // This needs a right on the cluster, because the broker's own credentials can read any topic of
-    // any cluster in the bucket.
+    // The broker reads the attached objects with its own credentials. With rights on one topic
+    // alone, a user could attach any topic of any cluster in the bucket, and read it. So a right on
+    // the cluster is required.
     if !call.access.may(Operation::Alter, Resource::CLUSTER) {
         let message = "a restore from a tier needs Alter on the cluster".to_owned();
         return Err(failure(ErrorCode::ClusterAuthorizationFailed, message));
