@@ -1,9 +1,8 @@
 //! Calls between nodes about restore points and the bucket.
 //!
 //! The *bucket* is the cluster's object store. A *restore point* (or *point*) saves there the
-//! offsets of all groups and partitions, as of one moment. The *stored point* is the latest one.
-//! The *keeper* is the node that takes points and writes the *catalog*, which stores them. A `u64`
-//! in a call is a point's id. A *shard* is a partition of `__transaction_state`.
+//! offsets of all groups and partitions, as of one moment. The *keeper* is the node that takes
+//! points and writes the *catalog*, which stores them. A `u64` in a call is a point's id.
 
 use super::ends::RequiredOffsets;
 use super::service::{CatalogService, flush_locally};
@@ -59,15 +58,16 @@ pub(super) enum Call {
     /// Asks a leader to upload records before their deletion. The number says for how many
     /// milliseconds the partitions of a topic that is being deleted refuse writes.
     PrepareRemovals(Vec<Removal>, u32, Reply<Vec<SaveProgress>>),
-    /// Asks the keeper where these partitions end in the stored point. It first takes a new point
-    /// if one of them ends below its required offset.
+    /// Asks the keeper where these partitions end in the latest stored point. It first takes a new
+    /// point if one of them ends below its required offset.
     SavedEnds(RequiredOffsets, Reply<Vec<Offset>>),
-    /// Pauses transaction commits in these shards, and waits for the commits that are under way.
-    /// Commits to the named topics are ignored, because the point leaves those topics out. Returns
-    /// each shard's end offset, or `None` if a commit is stuck.
+    /// Pauses transaction commits in these shards (partitions of `__transaction_state`), and waits
+    /// for the commits that are under way. Commits to the named topics are ignored, because the
+    /// point leaves those topics out. Returns each shard's end offset, or `None` if a commit is
+    /// stuck.
     PauseBeside(u64, Vec<LedPartition>, BTreeSet<String>, Reply<Option<Vec<Offset>>>),
-    /// Reads the commits at these offsets of a shard. Returns, for each, the topics and the
-    /// partitions of `__consumer_offsets` that it wrote to.
+    /// Reads the commits at these offsets of a partition of `__transaction_state`. Returns, for
+    /// each, the topics and the partitions of `__consumer_offsets` that it wrote to.
     Ties(LedPartition, Range<Offset>, Reply<ties::Page>),
     /// Asks a leader to upload its partitions' records for a point. Returns `None` while the upload
     /// is still running.
@@ -119,8 +119,8 @@ pub(crate) async fn prepare_removals(
     .await
 }
 
-/// Returns each partition's end offset in the stored point. If one is below its required offset,
-/// the keeper takes a new point first.
+/// Returns each partition's end offset in the latest stored point. If one is below its required
+/// offset, the keeper takes a new point first.
 pub(crate) async fn saved_ends(
     service: &Arc<CatalogService>,
     required: RequiredOffsets,

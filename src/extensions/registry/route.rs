@@ -98,8 +98,8 @@ pub(super) enum CallKind {
     Lookup,
     /// A write, which creates `__purlin_schemas` if needed and may be retried.
     Write,
-    /// A deletion. It is retried only if it surely did nothing, because a second deletion would get
-    /// another response.
+    /// A deletion. It is retried only if it surely did nothing, because repeating a successful
+    /// deletion would return an error, such as "not found".
     Deletion,
 }
 
@@ -206,9 +206,9 @@ impl Route {
         let find =
             |method: &str| parse_operation(method, segments, context.as_deref().unwrap_or(""));
         let Some(op) = find(method)? else {
-            // The status is 405 only if another method matches the path. Serializers ask for
-            // `/associations`, which is not implemented, and need a 404 to fall back to the topic's
-            // name.
+            // The status is 405 only if another method matches the path. Confluent's serializers
+            // ask `/associations` for a topic's subject. That route is not implemented, and only a
+            // 404 makes them derive the subject from the topic's name.
             let others = ["GET", "POST", "DELETE"].map(find);
             return Err(match others.iter().all(|other| *other == Ok(None)) {
                 true => Error::new(code::NO_ROUTE, "HTTP 404 Not Found"),

@@ -1,13 +1,12 @@
-//! Keeps a copy of a cluster from writing to a bucket that is ahead of it (decision 081).
+//! Keeps a copy of a cluster from writing to a bucket that is ahead of it (decision 081). A *copy*
+//! runs on copied data directories, and so has the same cluster id as the original.
 //!
 //! A *claim* is a random number that is committed, and then written to the bucket. So if the bucket
 //! has a claim or a head that the current metadata lacks, a diverged copy of the cluster has
 //! written it.
 //!
-//! A *head* is an object that points at a partition's manifest. A *dispute* is an object with which
-//! a copy that has lost the bucket blocks the holder's deletions. The *holder* is the copy whose
-//! claim is in the bucket. A `ClaimProof` records when this node last made the claim and last read
-//! it. To *adopt* a head is to take it into this cluster's metadata.
+//! A *head* is an object that points at a partition's manifest. A *dispute* is an object that a
+//! fenced copy writes. It blocks the deletions of the copy whose claim is in the bucket.
 
 use super::adopt::check_replacement;
 use super::competitors::dispute_name;
@@ -24,7 +23,7 @@ use purlin_remote::{Store, format, heads};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The most heads that one metadata entry adopts.
+/// The most heads that one metadata entry adopts, which means takes into this cluster's metadata.
 const ADOPTIONS_MAX: usize = 1_000;
 
 fn has_elapsed(time: Instant, ms: u64) -> bool {
@@ -87,8 +86,9 @@ impl Tiering {
             AccessIntent::Read | AccessIntent::Evict | AccessIntent::Watch => false,
             AccessIntent::Probe => true,
             // The first write for a topic that is newer than the claim makes a new claim. A copy of
-            // the cluster from before the topic's creation cannot validate the topic's heads, so it
-            // must be fenced by a claim that it does not know.
+            // the cluster from before the topic's creation does not know the topic, so
+            // `verify_and_claim` would skip its heads there. The new claim, which that copy lacks
+            // too, fences it instead.
             AccessIntent::Write(Some(topic)) if proof.image.topic_by_id(topic).is_none() => true,
             AccessIntent::Write(_) | AccessIntent::Wait => {
                 has_elapsed(proof.claimed_at, CLAIM_RENEW_MS)

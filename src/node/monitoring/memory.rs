@@ -46,8 +46,9 @@ const TRIM_INTERVAL_MAX: Duration = Duration::from_secs(300);
 /// The producers that a partition may track even when memory is short.
 const PRODUCERS_MIN: usize = 1024;
 
-/// A partition with too many producers forgets those that were idle this long. Clients give up
-/// retrying after 2 to 5 minutes by default.
+/// A partition with too many producers forgets those that were idle this long. A forgotten
+/// producer's retry would not be recognised as a duplicate, but clients give up retrying after 2 to
+/// 5 minutes by default.
 const PRODUCER_IDLE_MS: i64 = 15 * 60_000;
 
 /// Limits the stored state of partitions and coordinators when memory is short.
@@ -274,8 +275,8 @@ fn own_usage() -> usage::Usage {
 }
 
 /// Classifies the memory pressure. `anonymous` is the resident memory that no file backs, and
-/// `stored` is the size of the stored state. Buffers and caches can fill half of the budget on any
-/// busy day, so that alone is no shortage.
+/// `stored` is the size of the stored state. `resident > budget / 2` is a shortage only if `stored`
+/// is large too, because buffers and caches alone reach that on a busy node.
 fn shortage(budget: u64, resident: u64, anonymous: u64, stored: u64) -> Shortage {
     if anonymous > budget / 8 * 7 {
         Shortage::Exhausted

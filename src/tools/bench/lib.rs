@@ -187,8 +187,9 @@ async fn measure(
             write_backlog(cluster, options, topic, &meter, &mut stop, progress).await?;
         // These calls may block, because no client is running now.
         if !options.watched.is_empty() {
-            // The page cache is flushed first. Otherwise brokers on this machine that do not sync
-            // would still be writing the backlog to disk while it is read.
+            // The page cache is flushed first. If a broker on this machine does not sync its
+            // writes, the kernel would otherwise still be writing the backlog to disk while the
+            // reads are measured.
             page_cache::write_back();
         }
         for folder in &options.cold {
@@ -207,8 +208,9 @@ async fn measure(
     // The warm-up begins when all clients are connected.
     let begun = Instant::now();
     let mut is_counting = has_backlog;
-    // The first one-second interval of the warm-up begins at `begun` too, because a shorter
-    // interval would prolong the warm-up.
+    // The loop checks for the end of the warm-up once per interval. If the first interval began
+    // before `begun`, a check would come just before the warm-up's end, and the warm-up would last
+    // almost a second longer.
     let mut last = Snapshot { at: if has_backlog { first.at } else { begun }, ..first.clone() };
     let mut resident = vec![0; options.watched.len()];
     let mut seconds = 0;

@@ -97,8 +97,9 @@ pub(super) fn place(
     let layout: Vec<Vec<NodeId>> = (first..first + count)
         .map(|partition| {
             let start = offset + partition;
-            // With every round, the followers shift by one, so that one leader's load does not
-            // always fail over to the same broker.
+            // Each time that `start` has gone round the ring, the followers shift by one. With
+            // three brokers, the replicas `1, 2, 3` become `1, 3, 2` in the next round, so one
+            // leader's partitions do not all fail over to the same broker.
             let shift = start / active.len();
             let mut chosen = match (&mut weighted, &mut even) {
                 (Some(weighted), _) => weighted.next(replication_factor),

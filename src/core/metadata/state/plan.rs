@@ -119,8 +119,8 @@ impl<'a> ClusterLoad<'a> {
         self.total.subtract(replicas);
     }
 
-    /// Applies `count` to the topic's replicas and to those of all topics. The topic's result comes
-    /// first, because its own spread matters most when the pairs are compared.
+    /// Applies `count` to the topic's replicas and to those of all topics. Callers rank brokers by
+    /// the returned pair. The topic's count comes first, so that the total only breaks ties.
     fn count(&self, topic: &str, count: impl Fn(&BrokerCounts) -> usize) -> (usize, usize) {
         (self.topics.get(topic).map_or(0, &count), count(&self.total))
     }
@@ -341,8 +341,9 @@ fn resize_replicas<'a>(
                 .broker(**id)
                 .map(|broker| placement_rank(broker, topic, &others, layout, load));
             let leads = partition.leader == Some(**id);
-            // The greatest is dropped: a follower, first one out of sync, then an unregistered one,
-            // then the one with the worst rank.
+            // The replica with the greatest key is dropped. That is a follower, preferably one that
+            // is out of sync, then one on an unregistered broker, and then the one with the worst
+            // `placement_rank`.
             (!leads, !partition.isr.contains(id), broker_rank.is_none(), broker_rank)
         };
         let Some(worst) = replicas.iter().max_by_key(worst).copied() else { break };

@@ -1,8 +1,6 @@
 //! One loaded share-partition: its state machine behind a lock, and the requests that wait for it.
 //!
 //! The *store* is the share coordinator, which persists the state. A *job* is a record to deliver.
-//! A *receipt* lets an HTTP caller, which has no share session, acknowledge a job that it has
-//! locked.
 //!
 //! A *load* is one leader's reading of the state from the store. The *bucket* is the object store
 //! of tiered topics.
@@ -157,8 +155,9 @@ fn policy(settings: &ShareSettings, has_delays: bool, memory: &MemoryAccount) ->
     }
 }
 
-/// Whether the topic is read-only, as while it is mirrored or restored. This cluster must not give
-/// up on delivering the topic's jobs during that time.
+/// Whether the topic is read-only, as while it is mirrored or restored. Its log may then lack jobs
+/// that are still to be copied. So a load ignores the stored pages of waiting jobs, and no
+/// background read gives up a job for being absent from the log.
 pub(super) fn is_read_only(image: &purlin_metadata::Image, partition: &Partition) -> bool {
     let topic = &partition.topic_partition().topic;
     image.state().read_only_reason(topic.as_str()).is_some()
@@ -260,7 +259,8 @@ impl Queue {
         let mut memory = delivery.waiting_memory.account();
         let delay_watch = DelayWatch::new(start, index.iter().any(pages::has_times));
         let policy = policy(&settings, delay_watch.reads_delivery_times(&settings), &memory);
-        // Loads that run side by side must not count on the same free memory.
+        // The memory is reserved before the pages are decoded. Otherwise the loads of other
+        // share-partitions could compute their `tracked_max` from the same free memory.
         memory.set(policy.tracked_max.min(index.iter().map(pages::jobs_max).sum()));
         let all_page_metadata = || index.iter().filter_map(pages::metadata_of);
         let seed = all_page_metadata()
@@ -404,7 +404,8 @@ impl Queue {
         let Inner { state, settings, memory, .. } = &mut *inner;
         memory.set(state.waiting_records());
         state.set_policy(policy(settings, has_delays, memory));
-        // The time is the earliest of the cluster's clocks if this node's clock is suspect.
+        // If this node's clock may be ahead, `expiry_time` is the earliest of the cluster's clocks,
+        // so that no delayed job is delivered too soon.
         if has_delays && let Some(time) = self.clock.expiry_time(self.clock.now()) {
             state.set_wall_time(time);
         }
@@ -433,8 +434,10 @@ impl Queue {
         }
     }
 
-    /// Applies acknowledgements by receipt, and waits until each is stored or lost. It always calls
-    /// the store, because a deposed leader does not know its successor's receipts.
+    /// Applies acknowledgements by receipt, and waits until each is stored or lost. A receipt lets
+    /// an HTTP caller, which has no share session, acknowledge a job that it has locked. The store
+    /// is called even if nothing changed, to confirm that this node still leads. A deposed leader
+    /// would otherwise report the receipts that its successor issued as lost.
     pub(crate) async fn acknowledge_receipts(
         &self,
         acks: &[ReceiptAck],

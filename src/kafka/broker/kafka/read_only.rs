@@ -1,8 +1,9 @@
 //! Read-only mode: a node without a metadata quorum serves the records it knows to be committed.
 //!
-//! The node cannot tell a lost majority from one that it merely cannot reach. So a client that has
-//! nothing more to gain here is referred to another replica, through its next Metadata response. If
-//! that replica is up, the client learns the current leader from it; if not, the client returns.
+//! The node cannot tell a lost majority from one that it merely cannot reach. So a client that
+//! wants to write, or has read all that this node has, is referred to another replica, through its
+//! next Metadata response. If that replica is up, the client learns the current leader from it; if
+//! not, the client returns.
 //!
 //! A *stand-in leader* is the replica that a Metadata response names as a partition's leader in
 //! this mode, although it may not be the elected one. A *referral* names another replica as the
@@ -144,8 +145,8 @@ pub(super) fn check_write(
         return Ok(());
     };
     let can_commit = image.partition(name).is_some_and(|state| {
-        // The ISR's size is checked too, because clients would retry NOT_ENOUGH_REPLICAS on this
-        // node, without looking for another leader.
+        // The ISR's size is checked here too. Otherwise the append would fail with
+        // NOT_ENOUGH_REPLICAS, which clients retry on this node without looking for another leader.
         state.leader == Some(broker.context.node_id)
             && state.isr.len() >= image.state().insync_replicas_min(&name.topic, state)
             && state.isr.iter().all(|id| mode.reaches(*id))
@@ -275,8 +276,8 @@ impl<'a> ReadOnlyMode<'a> {
     }
 
     /// Notes a fetch at the local end, and returns whether the client has waited there for long
-    /// enough to look elsewhere. The first such fetch always succeeds: it is how clients find the
-    /// end.
+    /// enough to look elsewhere. The first fetch at an offset always returns false, because a
+    /// client needs one successful empty response to learn that it has reached the end.
     pub(super) fn has_waited_at_end(&self, name: &TopicPartition, offset: Offset) -> bool {
         if !self.is_without_quorum() {
             return false;

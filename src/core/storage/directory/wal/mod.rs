@@ -10,16 +10,15 @@
 //! - A log's entries are durably cancelled before its segments are truncated or rewritten, and
 //!   before its directory is opened again. So replay never brings back removed data.
 //! - An entry's segment has a durable name, and all bytes before the entry are durable.
-//! - Replay fills gaps. It never replaces the records of an intact batch, even if a cancellation
-//!   was lost.
+//! - Replay writes the bytes that a segment lacks. It never replaces the records of an intact
+//!   batch, even if a cancellation was lost.
 //! - When an entry cannot be written, its log syncs the segment instead.
 //!
 //! Locks, outermost first: a log's, `Wal::reclaim`, `Wal::unreplayed`, and then either a member's
 //! `sync_lock` or `Wal::writer`.
 //!
 //! To release an entry is to give up its space, and to reclaim is to sync segments so that files
-//! can be released. A sealed file takes no more entries. A member is one log's state here. The
-//! write stage (`Stage`) holds appended batches in memory until they are written to their segments.
+//! can be released. A sealed file takes no more entries. A member is one log's state here.
 
 pub(crate) mod buffer;
 mod entry;
@@ -54,8 +53,9 @@ use std::sync::{Arc, Weak};
 pub(crate) const WAL_FILE_BYTES: u64 = 32 * 1024 * 1024;
 /// Bytes appended to a segment before its recovery checkpoint is written again.
 const CHECKPOINT_INTERVAL_BYTES: u64 = 256 * 1024;
-/// The most appended bytes of all logs that are not in their segment files yet. At half of this,
-/// the background writer writes them out without further delay.
+/// The size limit of the write stage (`Stage`), which holds the appended batches of all logs in
+/// memory until they are written to their segments. At half of this, the background writer writes
+/// them out without further delay.
 const STAGE_BYTES_MAX: u64 = 48 * 1024 * 1024;
 
 /// The write-ahead log's directory in the data directory.
@@ -145,7 +145,8 @@ pub(crate) struct Wal {
     reclaim: Mutex<reclaim::ReclaimHistory>,
     /// The previous run's entries that are not in their segments yet. `None` until they are read.
     unreplayed: Mutex<Option<BTreeMap<String, scan::LogEntries>>>,
-    /// The next generation number. A log's entries cancel its entries of lower generations.
+    /// The next generation number. Each entry carries a generation, and cancels the same log's
+    /// entries of lower generations.
     next_generation: AtomicU64,
     /// Set while no file has space, until the next reclaim.
     is_full: AtomicBool,

@@ -1,10 +1,11 @@
 //! Simulates *redrives* of one dead-letter partition, with the client's real decision logic. The
 //! partition's records are *letters*. A redrive, which is a `Run` here, writes them back to the
-//! *source* topic that they came from. It keeps its progress in a shared *ledger*: which letters
-//! are done, and which batch it is about to write (its *intent*).
+//! source topic that they came from. It keeps its progress in a shared *ledger*: which letters are
+//! done, and which batch it is about to write (its *intent*).
 //!
 //! Runs overlap and are killed at any step, their batches arrive late, records become invalid
-//! meanwhile, and the cluster is copied, which gives the ledger a new producer id.
+//! meanwhile, and the ledger gets a new producer id, as it does when it is copied to another
+//! cluster.
 
 use super::checker::CheckResult;
 use super::world::Safeguard;
