@@ -232,8 +232,9 @@ impl Image {
         if self.follows_source_start(topic) {
             (config.retention_ms, config.retention_bytes) = (-1, -1);
         }
-        // Write caching is turned off for internal topics, because a crash must not lose internal
-        // records on which a topic that syncs every write depends.
+        // Write caching is turned off for internal topics, because topics that sync every write
+        // depend on them. A crash must not lose the committed offsets or the transaction state that
+        // belong to such a topic's records.
         if config.write_caching && INTERNAL_TOPICS.contains(&topic.name.as_str()) {
             // A `Mutant` is a deliberate bug, which is inactive except in tests.
             config.write_caching = Mutant::InternalTopicsCached.is_active();
@@ -242,8 +243,8 @@ impl Image {
     }
 
     /// Whether the topic is mirrored from another cluster, and deletes whatever its source has
-    /// deleted. It is false if the topic is protected from deletion. Such a topic also waits for
-    /// its own retention.
+    /// deleted. It is false if the topic is protected from deletion. Such a topic deletes a record
+    /// only once the source has deleted it and its own retention is over.
     pub fn follows_source_start(&self, topic: &Topic) -> bool {
         self.state.mirrors().is_mirrored(topic.id)
             && (self.state.deletion_refusal(&topic.name).is_none()

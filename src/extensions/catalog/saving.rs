@@ -4,8 +4,7 @@
 //! one node, the *keeper*, takes for the whole cluster. A *receipt* is a metadata record of a
 //! deletion, which says whether the deleted records were saved first.
 //!
-//! The *bucket* is the cluster's object store. A *snapshot* is an upload of an untiered partition's
-//! records for a restore point. A *removal* is what a deletion takes from one partition.
+//! The *bucket* is the cluster's object store.
 
 use super::peers::{prepare_removals, saved_ends};
 use super::service::CatalogService;
@@ -70,9 +69,10 @@ impl Saver for CatalogService {
 
 /// The topics to be deleted whose name a restore may find in the bucket. They get a receipt.
 ///
-/// This misses a topic whose snapshots have been turned off, although its old snapshots may still
-/// be in the bucket. A restore therefore treats the snapshots of a deleted topic as complete only
-/// if the topic has a receipt.
+/// A snapshot is an upload of an untiered partition's records for a restore point. This function
+/// misses a topic whose snapshots have been turned off, although its old snapshots may still be in
+/// the bucket. A restore therefore treats the snapshots of a deleted topic as complete only if the
+/// topic has a receipt.
 fn topics_known_to_bucket(image: &Image, removals: &[Removal]) -> BTreeSet<TopicId> {
     let names =
         BTreeSet::of(image.state().receipts().values().map(|receipt| receipt.name.as_str()));
@@ -90,7 +90,8 @@ fn topics_known_to_bucket(image: &Image, removals: &[Removal]) -> BTreeSet<Topic
 struct SaveJob {
     service: Arc<CatalogService>,
     deadline: Instant,
-    /// The last reported progress of each removal.
+    /// The last reported progress of each removal, which is what a deletion takes from one
+    /// partition.
     states: BTreeMap<Removal, SaveProgress>,
     /// The end offsets in the stored restore point, as the keeper last reported them.
     ends: SavedEnds,

@@ -8,8 +8,7 @@
 //!
 //! To *restart* a log is to empty it and continue at a given offset. A truncation is *unclean* if
 //! it removes committed records. `Inner` is the partition's state under its lock, and a *step* is
-//! one transition of the replica's state machine. The *inbox* holds flush results that wait for
-//! that lock. A *hole* is a corrupt range of the log.
+//! one transition of the replica's state machine.
 
 use super::position::{FetchPosition, FollowerStatus};
 use super::{Inner, LogAction, Partition};
@@ -102,7 +101,8 @@ impl Following<'_> {
     }
 
     /// The follower's status. If the log is intact and known to match the leader's, the status
-    /// comes from a cache in the inbox, without the partition's lock.
+    /// comes from a cache in the inbox, without the partition's lock. The inbox also holds the
+    /// flush results that wait for that lock.
     pub(super) fn status(&self) -> Option<FollowerStatus> {
         self.0.inbox.follower_status().or_else(|| self.0.lock().follower_status(self.0.node))
     }
@@ -253,9 +253,10 @@ impl Inner {
         if let (FetchReply::Diverging { epoch, end, .. }, Some(log)) = (reply, &self.log)
             && epoch < leader_epoch
         {
-            // A truncation is not unclean if the records that it may lose are all corrupt already.
-            // If the last epoch that both logs share reaches the local high watermark, only the
-            // records below that watermark can be a loss.
+            // A truncation is not unclean if the records that it may lose are all in corrupt ranges
+            // (holes) already. If the last epoch that both logs share ends at or above the local
+            // high watermark, those records are `to..committed`. Otherwise they are all records
+            // from `to` on.
             let committed = self.replica.high_watermark();
             let upto = if end >= committed { committed } else { log.log_end_offset() };
             for action in &mut log_actions {
@@ -348,9 +349,9 @@ impl Inner {
                 return Ok(Applied::Stale);
             }
             LogAction::Truncate { to, .. } if to < log.compaction_progress().upto() => {
-                // Compaction may have removed records in favour of those that are now truncated.
-                // The leader may still have them, so only a copy from the log start is sure to be
-                // complete.
+                // This replica's compaction may have removed a key's older record in favour of one
+                // that is now truncated. The leader may still have the older record, so only a copy
+                // from the log start is sure to be complete.
                 (log.log_start_offset(), true, true)
             }
             LogAction::Truncate { to, unclean } => (to, unclean, false),

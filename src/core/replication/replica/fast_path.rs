@@ -172,8 +172,9 @@ impl Tally {
     }
 }
 
-/// Applies the fetches that `tally` holds, and a finished flush, in one step. This emits no flush
-/// report, because a follower has sent that already.
+/// Applies the fetches that `tally` holds, and a finished flush, in one step. On a follower it
+/// emits no `Effect::ReportFlushed`, because the follower's report to its leader was already made
+/// when the flush ended.
 pub fn settle(
     state: &mut State,
     tally: Option<&mut Tally>,

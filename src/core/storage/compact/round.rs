@@ -3,8 +3,7 @@
 //! The dirty range is the part of the log that no earlier round has compacted. The rest is clean.
 //!
 //! A round's `Plan` lists its *sources*, the old segments that it reads. The plan is *stale* once
-//! the log has been truncated or rewritten by anything else. If its `is_hint` is set, the start of
-//! the dirty range comes from a checkpoint file, and may be wrong.
+//! the log has been truncated or rewritten by anything else.
 
 use super::filter::{AbortedTransactions, Filter};
 use super::keys::KeyMap;
@@ -72,7 +71,8 @@ pub fn compact(
         return full_round;
     }
     // The disk is too full for a whole round, so rounds that skip the first 1, 2, 4, … segments are
-    // tried. Later segments may be mostly superseded records, which need no space.
+    // tried. A round needs space only for the records that it keeps, so it may fit if newer records
+    // supersede most of those in the later segments.
     let mut partial_rounds = (0..usize::BITS)
         .map(|power| plan_and_run_round(target, limits, Expiry::Deferred, 1 << power, pace));
     match partial_rounds.find(|result| !lacks_space(result)) {
@@ -205,7 +205,8 @@ fn read_keys(
     Ok((keys, upto))
 }
 
-/// Notes the tombstones of the part that a checkpoint says is clean. If the checkpoint is wrong, a
+/// Notes the tombstones of the clean part. This is needed if `plan.is_hint` is set, which means
+/// that the start of the dirty range comes from a checkpoint file. If the checkpoint is wrong, a
 /// tombstone could otherwise expire before the values that it deletes. Returns the offset at which
 /// they no longer fit.
 fn read_tombstones(

@@ -23,8 +23,9 @@ use crate::state::epochs::{self, Epochs};
 use purlin_base::protocol::records::BatchHeader;
 use purlin_base::types::{LeaderEpoch, Offset};
 
-/// The number of newest rows of an unverified leader epoch checkpoint that are compared with the
-/// batches.
+/// How many of the checkpoint file's newest rows are compared with the batches, if
+/// `durable-offsets` does not vouch for the whole file. If the file's checksum differs from the one
+/// recorded there, all rows are compared.
 const EPOCH_ROWS_CHECKED_MAX: usize = 16;
 
 impl Recovery {
@@ -109,9 +110,10 @@ impl Recovery {
                         if !self.log.corruption.knows(from) {
                             self.log.corruption.report(from);
                         } else if next.is_some() && self.log.corruption.hole_at(from).is_none() {
-                            // An earlier offset is reported as corrupt already, but that report is
-                            // cleared with the first hole. This hole is recorded separately, so
-                            // that the epochs stay unverified until it is repaired too.
+                            // The ledger holds only one reported offset, and already has an earlier
+                            // one. That report is cleared once the earlier corruption is handled.
+                            // This hole is recorded separately, so that the epochs stay unproven
+                            // until it is repaired too.
                             self.log.corruption.add_hole(hole.offsets.start, hole.offsets.end);
                         }
                     }

@@ -3,12 +3,7 @@
 //! its own. To *release* the registry is to end that hold.
 //!
 //! An `Item` is one line of the mirror's readiness report, and a *gap* is an item that the source
-//! has and this cluster lacks. A cut-over is either a planned *promotion* or an unplanned
-//! *failover*.
-//!
-//! A `Plan` lists what must be copied for the local registry to match the source's. *Notes* are
-//! what a mirror stores between its passes, such as its gaps. A mirror's *intake* is closed once it
-//! takes on no more of the source's topics.
+//! has and this cluster lacks.
 
 use crate::api::items::Item;
 use crate::error::{Error, Result};
@@ -49,8 +44,9 @@ fn explain(Error(cause): Error) -> Error {
     ))
 }
 
-/// Returns the report's items for the subjects, as they stand once the plan is applied. `refusals`
-/// are the changes that the local registry refuses.
+/// Returns the report's items for the subjects, as they stand once `plan` is applied. The plan
+/// lists what must be copied for the local registry to match the source's. `refusals` are the
+/// changes that the local registry refuses.
 fn items(plan: &Plan, refusals: &[Problem]) -> Vec<Item> {
     let name = |problem: &Problem| {
         problem
@@ -140,7 +136,8 @@ async fn try_copy(task: &Task, source: &Source, dry_run: bool) -> Result<(Vec<It
     Ok((items(&plan, &plan.apply(&target, &|_| ()).await?), versions))
 }
 
-/// Whether the mirror's last known gaps include any about schema subjects.
+/// Whether the mirror's last known gaps, which it stores as notes in the metadata, include any
+/// about schema subjects.
 fn has_gaps(task: &Task) -> bool {
     readiness::notes(task, NoteKind::Gaps).keys().any(|name| name.starts_with("subject"))
 }
@@ -158,7 +155,8 @@ pub(crate) async fn prepare_release(task: &Task) -> Result<()> {
     Ok(())
 }
 
-/// Ends the import mode once no mirror needs it.
+/// Ends the import mode once no mirror needs it. A mirror needs it while it copies schemas and its
+/// intake is not closed, which means that it still takes on the source's new topics.
 pub(crate) async fn release(task: &Task) -> Result<()> {
     let image = task.node.image();
     let needs = |mirror: &Mirror| {
@@ -170,8 +168,8 @@ pub(crate) async fn release(task: &Task) -> Result<()> {
     }
     // Copied records may use schema ids that the local registry lacks, because records are copied
     // sooner than their schemas. The registry skips a range of ids, so that it does not give those
-    // ids to other schemas. A promotion without gaps needs no skip, because it reads the source's
-    // registry after the last record.
+    // ids to other schemas. A promotion (a planned cut-over) without gaps needs no skip, because it
+    // reads the source's registry after the last record.
     let mut links = image.state().mirrored(&task.name).peekable();
     let is_promoted = links.peek().is_some() && links.all(|(_, link)| link.is_promoted);
     if !is_promoted || has_gaps(task) {

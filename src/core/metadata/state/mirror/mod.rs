@@ -2,10 +2,8 @@
 //! These types are stored, so the order of fields and variants must not change.
 //!
 //! A *cut-over* ends a topic's copying, either by a *promotion* (planned) or by a *failover*
-//! (without waiting for the source). A partition's *fork* is the offset at which its copy ended.
-//! The topic is then *open*: clients may write to it. A *failback* turns the former source topic
-//! into a copy of the topic that replaced it. A source is *fenced* when it is made to refuse
-//! writes.
+//! (without waiting for the source). The topic is then open: clients may write to it. A *failback*
+//! turns the former source topic into a copy of the topic that replaced it.
 //!
 //! ```text
 //! Returning --> Copying <--> Promoting --> Ending --> Open
@@ -16,7 +14,7 @@
 //! Invariants:
 //! - Until a topic is open, only its mirror appends to it.
 //! - A topic's leader epochs lie above those of its source.
-//! - A cut-over sets each partition's fork once.
+//! - A cut-over sets each partition's fork, the offset at which its copy ended, only once.
 
 mod change;
 mod configs;
@@ -244,7 +242,7 @@ impl Link {
     }
 }
 
-/// Whether the source of a topic that has failed over refuses writes.
+/// Whether the source of a topic that has failed over is fenced, that is, made to refuse writes.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Fence {
     /// The source is left alone, as in a rehearsal.

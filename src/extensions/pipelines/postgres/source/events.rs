@@ -3,8 +3,7 @@
 //!
 //! After an *alteration* (`ALTER TABLE`), the source sends a truncate event and then a *copy*: a
 //! snapshot of all the table's rows. Record headers tell sinks about that. An event is *superseded*
-//! if a coming copy will include its effect. It is *repeated* if its row is already in the topic. A
-//! *neighbour* is another table whose events go to the same topic.
+//! if a coming copy will include its effect. It is *repeated* if its row is already in the topic.
 
 use super::position::{Lsn, Sequence};
 use crate::columns::{
@@ -46,7 +45,8 @@ pub(super) struct Layout {
     row_header: Option<Header>,
     /// The corresponding header for truncate events.
     truncation_header: Option<Header>,
-    /// The header by which truncate events name a neighbour.
+    /// The header by which truncate events name a neighbour: another table whose events go to the
+    /// same topic.
     neighbour: Option<Header>,
     /// Whether the next events repeat rows that the topic has had.
     repetition: Option<Repetition>,
@@ -120,8 +120,9 @@ impl Layout {
         }
     }
 
-    /// Makes rows list the columns that are gone after an alteration that was ignored. It does
-    /// nothing if rows already have a `row_header`.
+    /// Makes rows list the columns that are gone after an alteration for which the source sent no
+    /// new copy, as with `on_alter = "ignore"`. No truncate event has then told the sinks of them.
+    /// It does nothing if rows already have a `row_header`.
     pub(super) fn set_ignored_gone_columns(&mut self, gone: BTreeMap<String, Option<String>>) {
         if !gone.is_empty() {
             self.row_header.get_or_insert_with(|| Alteration::gone_header(GONE_HEADER, gone));
@@ -231,16 +232,16 @@ pub(super) struct ChangeMetadata {
     pub(super) sequence: Sequence,
     /// The LSN of the change itself.
     pub(super) lsn: u64,
-    /// The transaction id; `None` in a snapshot.
+    /// The transaction id; `None` for a row that a copy of the table read.
     pub(super) xid: Option<u32>,
-    /// The time of the commit or snapshot.
+    /// The time of the commit, or of the copy that read the row.
     pub(super) time_ms: i64,
 }
 
 /// What happened to a row or table.
 #[derive(Clone, Copy)]
 pub(super) enum Change<'a> {
-    /// A row that a snapshot read.
+    /// A row that a copy of the table read.
     Read(&'a [ColumnData]),
     Create(&'a [ColumnData]),
     Update {
