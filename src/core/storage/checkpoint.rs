@@ -97,8 +97,8 @@ impl MetaProperties {
         Ok(Some((identity, version)))
     }
 
-    /// Writes the file of a new directory, durably. It records the previous metadata version, so
-    /// that the previous release can open the directory too.
+    /// Writes the file of a new directory, durably. It records `MetadataVersion::PREVIOUS` instead
+    /// of the latest version, so that the previous release of Purlin can open the directory too.
     ///
     /// # Errors
     /// I/O errors.

@@ -3,7 +3,7 @@
 //! A [`Schema`] checks, encodes and decodes payloads, and can be compared with an earlier version.
 //! The broker, the client and the console share this crate. Its invariants:
 //! - A reference resolves only to what the caller supplies, never to the network or a file.
-//! - The stored text of a schema parses, and prints as itself.
+//! - Parsing the text that `Schema::stored` returns, and printing it again, gives the same text.
 //! - Stack, memory and time are bounded for any schema and payload, by [`limits`].
 
 mod avro;

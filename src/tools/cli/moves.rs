@@ -201,8 +201,8 @@ pub(super) async fn wait_for_moves(
             let started_at = Instant::now();
             moving.retain(|topic_partition, _| pending.contains(topic_partition));
             measured.extend(measure(admin, &moving).await);
-            // The pause grows with the time that measuring took, because each node lists all its
-            // replicas, which is costly in a large cluster.
+            // Each node lists all its replicas for a measurement, which is costly in a large
+            // cluster. So a measurement that took 2 s is followed by a pause of 10 s.
             measure_at = Instant::now() + MEASURE_EVERY.max(started_at.elapsed() * 5);
         }
         let copied = CopyProgress::sum(&measured, &pending);

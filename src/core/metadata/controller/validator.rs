@@ -227,7 +227,8 @@ async fn write_validated(
     let validate = move || validated::validate(&before, &command);
     let (entry, response) = guard.run_in_same_term(proposer, validate).await?;
     // The entry is committed even if validation refused every item, because the commit proves that
-    // the refusals were based on the current state.
+    // this node is still the controller. A deposed controller could otherwise refuse a request on
+    // the basis of outdated metadata.
     let written = proposer.write(growth::with_timestamp(entry, now), TIMEOUT).await?;
     Ok(ProposalResult {
         response: validated::with_conflicts(response, written.response),

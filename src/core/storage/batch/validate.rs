@@ -20,10 +20,12 @@ const LOCKED_VALIDATION_BYTES_MAX: usize = 16 * 1024;
 /// A compressed batch of at most this size first gets a *quick* validation. That runs directly on
 /// the async worker thread, without moving the worker's other tasks to another thread.
 const QUICK_VALIDATION_BYTES_MAX: usize = 32 * 1024;
-/// A quick validation gives up after this many decompressed bytes, or after `QUICK_RATIO_MAX` times
-/// the batch's size, which is the most that lz4 expands.
+/// A quick validation gives up once it has decompressed
+/// `min(QUICK_OUTPUT_BYTES_MAX, QUICK_RATIO_MAX * batch size)` bytes. The batch is then validated
+/// again in the slow way.
 const QUICK_OUTPUT_BYTES_MAX: usize = 512 * 1024;
-/// The largest ratio of decompressed to compressed bytes in a quick validation.
+/// The largest ratio of decompressed to compressed bytes in a quick validation. It is the most that
+/// lz4 can expand.
 const QUICK_RATIO_MAX: usize = 255;
 
 /// What the checks learned about a batch.
@@ -122,8 +124,9 @@ impl IncomingBatch {
         self.header.as_ref()
     }
 
-    /// Refuses a compression framing that Kafka's clients could not read. Batches that are already
-    /// stored may have such a framing.
+    /// Refuses a compression framing that Kafka's clients could not read. This check is for new
+    /// batches only. Purlin itself can decompress such a framing, because a log may already hold
+    /// batches that have it.
     pub fn check_framing(&self) -> Result<(), BatchError> {
         let codec = self.header.as_ref().map_err(BatchError::clone)?.compression()?;
         codec.check_client_readable(self.batch.get(BatchHeader::SIZE..).unwrap_or_default())

@@ -56,8 +56,9 @@ struct ParsedSchema {
     /// first.
     forms: Vec<Form>,
     /// The spellings that Purlin 0.1.1 stored, where they differ from `forms`. They print Protobuf
-    /// maps as `map<>` fields, which makes Java clients number nested messages differently. For
-    /// that reason, a registration adds a version with the current spelling.
+    /// maps as `map<>` fields, which makes Java clients number nested messages differently. So if a
+    /// subject in READWRITE mode has the schema only in such a spelling, registering it again adds
+    /// a version with the current one.
     legacy_forms: Vec<Form>,
     /// The part of the registry's state that the checks relied on. A registration is tried again if
     /// that has changed by the time of the write.
@@ -354,8 +355,8 @@ impl RequestHandler<'_> {
                 predecessors(store, subject, level.unwrap_or(Level::None)),
             ))
         })?;
-        // An existing version is returned in any mode, so that serializers that register keep
-        // working.
+        // An existing version is returned even in a mode that forbids registrations. A producer's
+        // serializer registers its schema to learn the id, and would otherwise fail.
         if existing.is_some() {
             return Ok(existing);
         }

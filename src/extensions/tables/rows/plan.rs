@@ -36,8 +36,8 @@ pub(super) enum Root {
     Object,
     /// The whole value goes into the column `value`.
     Value,
-    /// There is no schema, and `value` is the only column. It takes any value that is not an
-    /// object.
+    /// The records have no schema, and the table's only column is named `value`. A JSON object is
+    /// treated as for `Object`, and anything else goes whole into that column.
     ValueOrObject,
 }
 

@@ -2,13 +2,9 @@
 //! acquire.
 //!
 //! A *queue* is a loaded share-partition, a *job* is one of its records, and the *store* is the
-//! share coordinator. A *scan* reads records' keys and delivery times ahead of their delivery. A
-//! *turn* is a bounded number of scans and reads. A *receipt* stands for the lock of an HTTP
-//! caller.
+//! share coordinator. A *scan* reads records' keys and delivery times ahead of their delivery.
 //!
-//! An *acquisition* collects the records that one fetch locks for its *owner*, a member or an HTTP
-//! caller. A job is *delayed* if a header gives it a later delivery time. *Remote* records are only
-//! in the bucket of tiered storage.
+//! A fetch locks records for a member of the group or for an HTTP caller.
 
 use super::batches::{ParsedBatches, Read};
 use super::queue::{Inner, Queue};
@@ -74,7 +70,8 @@ pub(super) struct Reader {
     pub(super) ahead: ReadAhead,
 }
 
-/// The state of one fetch while it holds the lock on the queue's `Reader`.
+/// The state of one fetch while it holds the lock on the queue's `Reader`. Its `acquisition`
+/// collects the records that it locks.
 struct Fetch<'a> {
     acquisition: Acquisition,
     limits: Limits<'a>,
@@ -175,7 +172,8 @@ impl Queue {
         }
     }
 
-    /// Reads committed batches from `offset` on. Remote ones are missing until they are downloaded.
+    /// Reads committed batches from `offset` on. Those that are only in the bucket of tiered
+    /// storage are missing until they are downloaded.
     pub(super) async fn read(
         &self,
         offset: Offset,
@@ -195,8 +193,9 @@ impl Queue {
         Ok(Read::new(self.partition.reads().load(records).await?, read_result.aborted))
     }
 
-    /// Acquires records for a member. The caller has checked with the store, after the request
-    /// arrived, that no other leader has taken over the share-partition.
+    /// Acquires records for `owner`, which is a member or an HTTP caller. The caller has checked
+    /// with the store, after the request arrived, that no other leader has taken over the
+    /// share-partition.
     pub(crate) async fn acquire_records(
         &self,
         owner: Owner,
@@ -216,7 +215,9 @@ impl Queue {
         let mut fetch = Fetch { acquisition, limits, reader: &mut reader, chunks: Vec::new() };
         let mut has_more = self.acquire_one_turn(&mut fetch).await;
         if fetch.chunks.is_empty() && !read_times && self.lock().reads_delivery_times() {
-            // The first delayed job was found, and the records around it have to be scanned.
+            // That turn has found the queue's first job with a later delivery time, and acquired
+            // nothing. Records must now be scanned before they are delivered, which takes another
+            // turn.
             has_more = self.acquire_one_turn(&mut fetch).await;
         }
         if fetch.chunks.is_empty() {
@@ -260,8 +261,8 @@ impl Queue {
         })
     }
 
-    /// Runs one turn of scans and reads, and returns whether another may bring more records. It
-    /// fails only if it has acquired none.
+    /// Runs one *turn*, which is at most `READS_PER_TURN_MAX` scans and `READS_PER_TURN_MAX` reads.
+    /// Returns whether another turn may bring more records. It fails only if it has acquired none.
     async fn acquire_one_turn(&self, fetch: &mut Fetch<'_>) -> Result<bool, Error> {
         let Fetch { acquisition, limits, reader, .. } = fetch;
         // An error of the scan is returned only if nothing is acquired below, so that ready records
@@ -309,8 +310,8 @@ impl Queue {
     }
 
     /// Waits until the fetched records' locks are stored, which is needed if the group delivers in
-    /// key order or the owner gets receipts. After an error, the records are free again and must
-    /// not be sent.
+    /// key order or the owner is an HTTP caller, which gets a *receipt* that stands for its lock.
+    /// After an error, the records are free again and must not be sent.
     pub(crate) async fn wait_for_stored_locks(
         &self,
         owner: Owner,
@@ -403,7 +404,8 @@ impl Queue {
         let bytes_left = limits.bytes_max.saturating_sub(chunks.iter().map(Bytes::len).sum());
         let may_exceed = limits.is_first && chunks.is_empty();
         let bytes_max = reader.sizes.bytes_for(&offsets).min(bytes_left);
-        // A batch may be larger than the estimate, and still fit.
+        // If the estimate, and not the room left in the response, limits the read, the first batch
+        // may exceed `bytes_max` and still fit into `bytes_left`. It is therefore read whole.
         let at_least_one = may_exceed || bytes_max < bytes_left;
         reader.recent.expire(self.clock.monotonic_ms());
         let read = match reader.recent.get(offsets.start, isolation) {
@@ -467,8 +469,9 @@ impl Queue {
         Ok(has_more)
     }
 
-    /// Searches batches for the queue's first delayed job. Returns whether they have it; from then
-    /// on, no record is delivered before its delivery time was read.
+    /// Searches batches for the queue's first *delayed* job, which is one whose header gives it a
+    /// later delivery time. Returns whether they have it; from then on, no record is delivered
+    /// before its delivery time was read.
     pub(super) async fn detect_first_delay(&self, read: &Read) -> Result<bool, Error> {
         let searched = {
             let inner = self.lock();

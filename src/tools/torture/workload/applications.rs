@@ -29,7 +29,8 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-/// The most requests per second to one partition. Higher rates make larger batches.
+/// The most requests per second to one partition. To write more records per second than this, a
+/// writer puts several into each request.
 const REQUESTS_PER_SECOND_MAX: u64 = 100;
 
 /// The pause between two transactions.

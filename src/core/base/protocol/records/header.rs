@@ -340,11 +340,12 @@ impl BatchHeader {
         (self.has_idempotency_key() && time.0 >= 0).then_some(time)
     }
 
-    /// Removes the producer id from a non-transactional batch that is copied to another cluster.
-    /// The first batch of a producer epoch above 0 keeps its epoch, and gets the id's low 31 bits
-    /// as its base sequence. These bits are the producer's *trace*. A redrive, which sends records
-    /// from a dead-letter topic back for another delivery, uses the trace to recognise its own
-    /// batches in the other cluster.
+    /// Removes the producer id from a non-transactional batch that is copied to another cluster. A
+    /// mirror or a restore does that. If the batch has sequence 0 and a producer epoch above 0, it
+    /// keeps its epoch, and gets the id's low 31 bits as its base sequence. These bits are the
+    /// producer's *trace*. A redrive, which sends records from a dead-letter topic back for another
+    /// delivery, writes each batch under an epoch of its own. If it is resumed in the other
+    /// cluster, the epoch and the trace tell it whether its last batch was written.
     pub fn strip_producer_id(&mut self) {
         let is_epoch_bumped = self.producer_epoch.0 > 0;
         if is_epoch_bumped && self.has_producer() && self.base_sequence.0 == 0 {

@@ -252,8 +252,8 @@ impl Core {
 
     /// The partitions that are behind, and have just waited for the throttle.
     pub(super) fn throttled(&self, now_ms: i64) -> impl Iterator<Item = PartitionId> {
-        // A throttled partition is checked again within `THROTTLE_CHECK_MS`. The window is three
-        // times as long, to allow for a fetch in between.
+        // A throttled partition is checked again within `THROTTLE_CHECK_MS`. A fetch may run
+        // between two waits, so any wait in the last `3 * THROTTLE_CHECK_MS` counts.
         let since_ms = Some(now_ms - 3 * THROTTLE_CHECK_MS);
         let states = self.states.iter();
         states
@@ -390,8 +390,8 @@ impl Core {
             (Flow::Streaming(_), Some(requested)) => {
                 self.changed.extend((requested.flushed < report.flushed).then_some(key))
             }
-            // A fetch that listed the partition would discard the records in flight, so a report is
-            // sent.
+            // The partition is not streaming. Listing it in a fetch would make this follower ignore
+            // the response that may be on its way, so a flush report carries the offset.
             _ => _ = self.reports.insert(key, report),
         }
     }
@@ -400,8 +400,8 @@ impl Core {
     /// partition. Send it at once, and pass its outcome to [`Self::on_report`].
     pub fn flush_report(&mut self) -> Option<Report> {
         // Without a session, the report is held back while a fetch is delayed, because that fetch
-        // will carry it. Within a session, some fetch may always be delayed, so the report could
-        // wait forever.
+        // will carry it. Within a session it is not held back: each small response may begin a new
+        // delay, so the report could wait forever.
         let is_delayed = !self.has_session() && self.fetch_delay.delayed_until_ms().is_some();
         if self.reports.is_empty() || is_delayed {
             return None;

@@ -153,8 +153,9 @@ impl Rules {
         self.triggers.iter().filter(|trigger| trigger.fires_on_replica).map(warning).collect()
     }
 
-    /// Called if replicated changes may come from several partitions, so that their order is lost.
-    /// Fails if a cascading foreign key between the sink's tables depends on that order.
+    /// The sink calls this if replicated changes may come from several Kafka partitions, so that it
+    /// cannot apply them in the source's order. Fails if a cascading foreign key between the sink's
+    /// tables depends on that order.
     pub(super) fn refuse_several_partitions(&self, bypass: TriggerBypass) -> Result<(), Error> {
         match self.cascades.iter().find(|cascade| cascade.child.is_some()) {
             Some(Cascade { name, .. }) => Err(Error::Fatal(format!(

@@ -1,9 +1,7 @@
 //! *Scans* a share-partition's log: learns the keys and delivery times of its records (*jobs*), in
 //! log order and before they are delivered. A record is *unread* until it is scanned.
 //!
-//! An unfinished record is *tracked*: it is either *active*, in a *run* of consecutive records with
-//! the same state, or *waiting*. To *verify* waiting jobs is to check that compaction has not
-//! removed them from the log. An `Acquisition` is what one fetch takes from the partition.
+//! An unfinished record is *tracked*, either in `runs` or in `waiting`.
 //!
 //! A new leader scans again only those unfinished records whose keys and times are missing from the
 //! stored index.
@@ -16,13 +14,14 @@ use crate::limits::delivery::{AHEAD_RECORDS_MAX, READ_GAP_RECORDS_MAX, SCAN_RECO
 use purlin_base::types::{Offset, TimestampMs};
 use std::ops::Range;
 
-/// A scan starts only if more than this many further records may be tracked. Otherwise a large
-/// batch would be decoded again for every few records.
+/// A scan starts only if `tracking_capacity` exceeds `min(SCAN_RECORDS_MIN, tracked_max / 8)`.
+/// Otherwise a large batch would be decoded again for every few records.
 const SCAN_RECORDS_MIN: i64 = 2_000;
 /// The most waiting records that one call of `next_to_verify` passes over.
 const VERIFY_SEARCH_JOBS_MAX: usize = 4_096;
 
-/// The waiting jobs that a leader looks for in a compacted log.
+/// The waiting jobs that a leader *verifies*, which means checking that compaction has not removed
+/// them from the log.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum VerificationScope {
     /// The delayed jobs that block a later job of their key. They are checked continually, and not
@@ -49,14 +48,16 @@ pub(crate) struct Scan {
     pub(crate) records: Vec<ScannedRecord>,
 }
 
-/// Whether `run` was locked under an earlier leader, and this leader does not know its key.
+/// Whether `run` was locked under an earlier leader, and this leader does not know its key. A *run*
+/// is a range of consecutive records with the same state.
 fn holds_unknown_key(run: &Run) -> bool {
     run.key.is_none() && run.lock().is_some_and(|lock| lock.is_inherited())
 }
 
 impl SharePartition {
-    /// How many more records may be tracked. Unread records do not count, or they could keep
-    /// earlier records from ever being scanned.
+    /// How many more records may be tracked. Tracked records that are still unread, as after a
+    /// change of leader, do not count. They could otherwise use up the capacity, and then no scan
+    /// could start to read them.
     pub(super) fn tracking_capacity(&self) -> i64 {
         let known = self
             .runs
@@ -86,8 +87,8 @@ impl SharePartition {
         self.next_offset_to_read() < end && self.waiting.len() > 0 && !self.has_capacity_for_scan()
     }
 
-    /// The offsets to scan next, if `acquisition` needs more records. They may lie beyond the log's
-    /// end.
+    /// The offsets to scan next, if `acquisition`, which collects the records of one fetch, needs
+    /// more. They may lie beyond the log's end.
     pub(crate) fn unread(&self, acquisition: &Acquisition) -> Option<Range<Offset>> {
         (self.policy.scans() && self.needs_more(acquisition)).then(|| self.next_scan())?
     }

@@ -175,8 +175,9 @@ pub(in crate::kafka) async fn handle(
 }
 
 impl Row {
-    /// A failed row. Its error becomes retriable if it only follows from an earlier batch's
-    /// failure.
+    /// A failed row. If the batch is out of sequence only because an earlier batch of its producer
+    /// failed with a retriable error, it gets a retriable error too, so that the producer sends
+    /// both again.
     fn failed(broker: &Broker, sent: Option<&ProducerBatch>, failure: ProduceFailure) -> Self {
         match sent.map(|sent| broker.context.partitions.rejected().failed(sent, failure.code)) {
             Some(code) if code != failure.code => {
@@ -347,9 +348,11 @@ async fn append(
 
 /// Checks that the sender of an idempotency key knows the topic's current partition count.
 ///
-/// After partitions are added, a sender with the new count may ask whether a leader has seen a key.
-/// Once the leader has said no, it must not accept that key from a sender with the old count. This
-/// function is therefore called under the partition's lock, and reads the metadata there.
+/// Adding partitions can change the partition to which a write goes. A node that knows the new
+/// count therefore asks the leader of the former partition whether it has the idempotency key. Once
+/// that leader has said no, it must not accept the key from a node with the old count, or the write
+/// would be stored in both partitions. So this function is called under the partition's lock, and
+/// reads the metadata there.
 fn check_partition_count(
     broker: &Broker,
     name: &TopicPartition,
