@@ -71,8 +71,9 @@ impl Publisher {
         self.last_access_change_count.store(count, Ordering::Release);
     }
 
-    /// Whether the image has all changes of ACLs and users that the log held at startup. An earlier
-    /// process of this node may have applied them already.
+    /// Whether the image has all changes of ACLs and users that the log held at startup. This node
+    /// may have enforced them before its restart, so until then the image may allow again what was
+    /// revoked.
     pub(super) fn has_applied_access(&self) -> bool {
         self.image().applied_count() >= self.last_access_change_count.load(Ordering::Acquire)
     }

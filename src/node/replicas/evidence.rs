@@ -152,7 +152,8 @@ impl Evidence {
 /// Builds the report on one replica's log for the controller.
 fn describe(partition: &Partition, trust: Trust) -> Option<LogReport> {
     partition.integrity().verify_tail();
-    // The epoch is read first: if the log changes afterwards, the report is rejected as outdated.
+    // The leader epoch (in `offsets`) is read before the log's summary. If a new leader changes the
+    // log in between, the report has the old epoch, and the controller rejects it as outdated.
     let offsets = partition.offsets().ok()?;
     let summary = partition.integrity().log_summary()?;
     if offsets.flushed < summary.end {
@@ -160,8 +161,9 @@ fn describe(partition: &Partition, trust: Trust) -> Option<LogReport> {
     }
     let (within_log, beyond_end): (Vec<&CorruptRange>, Vec<&CorruptRange>) =
         summary.corruption.iter().partition(|range| range.from < summary.end);
-    // Corruption below the log start is ignored, so that the only complete log does not lose to a
-    // shorter one.
+    // Corruption counts against a replica in the election. Below the log start it affects only
+    // deleted records, so it is ignored. Otherwise the controller could prefer a shorter log to the
+    // only complete one.
     let start = partition.history().decided_start();
     // `live` counts the offsets of a corrupt range that are at or above the log start.
     let live =

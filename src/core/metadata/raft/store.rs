@@ -415,8 +415,8 @@ fn run(mut store: Store, dir: &Path, reset: Option<AppliedState>, mut jobs: mpsc
     while result.is_ok() {
         let Some(job) = jobs.blocking_recv() else { break };
         result = match job {
-            // With no job waiting, the write is flushed at once, because an up-to-date store lets a
-            // repair bring back entries that the log has lost.
+            // With no job waiting, the write is flushed at once. If the Raft log later loses
+            // entries, `purlin log repair` can continue from the state that the store has flushed.
             Job::Write(step) if jobs.is_empty() => store.write(&step).and_then(|()| store.flush()),
             Job::Write(step) => store.write(&step),
             Job::Reset(applied) => store.reset(&applied),

@@ -154,7 +154,9 @@ impl RecoveryScan {
         Ok(())
     }
 
-    /// Reclassifies intact batches as holes, because their leader epoch is unverified.
+    /// Reclassifies batches as holes although their checksums are right. No checksum covers a
+    /// batch's leader epoch, and neither the neighbouring batches nor the epoch files confirm
+    /// theirs.
     pub(crate) fn add_unverified(&mut self, unverified: Vec<UnverifiedBatch>) {
         for UnverifiedBatch { segment, hole, is_torn } in unverified.into_iter().rev() {
             if hole.offsets.end == self.intact_end {
@@ -212,8 +214,9 @@ impl RecoveryScan {
             Action::Isolate
         } else if segment_hole.hole.has_placeholder && evidence.redundancy == Redundancy::Replicated
         {
-            // No interrupted write leaves a placeholder, so this hole is earlier corruption and not
-            // a torn end. The batches after it may have been acknowledged, and must be kept.
+            // A placeholder header is written only to isolate corruption (see `Action::Isolate`),
+            // so this hole was found earlier and is not a torn end. The batches after it may have
+            // been acknowledged, and must be kept.
             Action::Isolate
         } else if evidence.redundancy != Redundancy::Sole {
             Action::Truncate
@@ -221,7 +224,8 @@ impl RecoveryScan {
             Action::Skip(CorruptionKind::Corrupt)
         } else if evidence.is_flushed_exact {
             // The hole lies beyond the exact flushed offset, so its records were never
-            // acknowledged. Keeping later batches would break their producers' order.
+            // acknowledged. If the later batches were kept, a producer's later records could be in
+            // the log without its earlier ones.
             Action::Truncate
         } else {
             Action::Skip(CorruptionKind::Suspect)

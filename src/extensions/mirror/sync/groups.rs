@@ -4,9 +4,7 @@
 //! The result for each group is reported as an `Item`. A *gap* is an item for something that was
 //! not copied, or is behind.
 //!
-//! A *cut-over* ends a topic's mirroring, and a *promotion* is a planned cut-over. A *queue* is a
-//! share group. Its *redrive* is a second share group, which sends the queue's dead letters back to
-//! it.
+//! A *cut-over* ends a topic's mirroring, and a *promotion* is a planned cut-over.
 
 use super::group_configs;
 use super::group_configs::TopicsByGroup;
@@ -229,7 +227,8 @@ type PositionLimits = BTreeMap<String, Vec<Option<(PartitionId, Offset)>>>;
 type Failures = BTreeMap<String, String>;
 
 /// Finds the limits of the mirrored partitions. If `promoted_topics` is not empty, the result
-/// covers only those topics and the ones that their `redrives` need.
+/// covers only those topics and the ones that their `redrives` need. A redrive is a second share
+/// group, which sends a share group's dead letters back to it.
 async fn limits(
     task: &Task,
     source: &Source,
@@ -334,8 +333,9 @@ async fn write(
     let image = task.node.image();
     let mut positions = source_groups.positions(limits);
     let mut digests = source_groups.digests();
-    // `replaced` gets the positions that overwrite those here, and `dormant` those that only update
-    // positions that already exist here.
+    // `replaced` gets the positions that overwrite those in this cluster. `dormant` gets those of
+    // groups that are idle at the source, in topics that are already cut over. They only update
+    // existing positions, so that a group which was deleted here stays deleted.
     let mut replaced = Positions::default();
     let mut dormant = Positions::default();
     (replaced.shares, positions.shares) =
@@ -454,8 +454,9 @@ async fn compare_stored(
         if let Some(cause) = failed.get(group) {
             items.push(item(ItemState::LeftOut, cause));
         } else if !redrives::is_redrive_group(group) {
-            // A group that was a gap still counts as in use at the source. Otherwise, stopping its
-            // consumers there for the cut-over would make the gap disappear.
+            // A group that is ahead here is a gap only if it is also in use at the source. If it
+            // was a gap before, it still counts as in use there. Otherwise the gap would disappear
+            // when the operator stops the source's consumers for the cut-over.
             let was_gap =
                 image.state().mirrors().notes(&task.name, NoteKind::Gaps).contains_key(&name);
             let [sent, stored] =
@@ -639,9 +640,10 @@ async fn store_shares(task: &Task, copy: GroupPositions) -> Result<(), Refusal> 
         let has_moved = (has_joined || is_redrive)
             && stored_position.is_some()
             && copy.mode != CopyMode::Override;
-        // A group that has had members here normally keeps its own position. After a failback that
-        // is true of every group, so the positions are merged instead: records that either cluster
-        // has finished stay finished. The same goes for a redrive.
+        // A group that has had members here normally keeps its own position. After a failback this
+        // cluster is the former source, where every group has had members, so no position would be
+        // copied. The positions are therefore merged: records that either cluster has finished stay
+        // finished. The same goes for a redrive.
         let merges =
             is_redrive || image.state().mirrors().link(topic).is_some_and(|link| link.is_failback);
         let has_progress = !finished.is_empty()

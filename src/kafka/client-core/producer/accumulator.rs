@@ -3,8 +3,9 @@
 //! Invariants:
 //! - The batches of a partition have ascending numbers; they wait in that order, and a batch that
 //!   comes back to be sent again goes in front of all later ones.
-//! - A batch that was stamped with a sequence keeps it until the broker has said that it is not
-//!   stored under it, or has given up on it.
+//! - A batch keeps its producer id and sequence (its *stamp*) across retries, so that the broker
+//!   recognises a duplicate. It gets a new stamp only if the broker has said that it did not store
+//!   the batch.
 //! - A batch that is sent again is the only one of its partition in flight.
 //!
 //! The *sender* is the task that takes batches from here and sends them. A batch is *resolved* once

@@ -40,8 +40,9 @@ struct State {
     compacting: Option<PartitionId>,
     /// When the cleaner was last turned away from a partition.
     cleaner_refused_at_ms: BTreeMap<PartitionId, i64>,
-    /// Paces the reads of all audits together. Each audit has its own rate in bytes, so reads are
-    /// counted in the seconds that they take at that rate.
+    /// Paces the reads of all audits together. Audits may have different rates, so a read is
+    /// charged as `bytes / bytes_per_second` seconds, and the limiter allows one such second per
+    /// second.
     read_limiter: Option<Limiter<i64>>,
 }
 

@@ -159,8 +159,9 @@ impl Upserts {
     /// replaces.
     async fn write_rows(&self, table: &Table, mapper: &mut Mapper) -> Result<Vec<DataFile>, Error> {
         let mut rows: Vec<_> = self.pending.rows.values().flatten().collect();
-        // Rows are written in their order of arrival, which keeps a file's bounds narrow, and the
-        // rows of one format together.
+        // Rows are written in their order of arrival. That keeps the minimum and maximum of a
+        // file's columns close, so that queries can skip the file. It also keeps the rows of one
+        // format together, and each change of format closes the open files.
         rows.sort_unstable_by_key(|row| row.serial);
         let mut files = OpenFiles::default();
         let mut lookups = Vec::new();

@@ -110,7 +110,8 @@ impl ItemsByNode {
     }
 
     /// How far a node is above its share of a topic, or of all topics for `None`, in items times
-    /// `unit`. Without shares, this is the node's number of items.
+    /// `unit`. With shares 1 and 2 (`unit` 3) and 6 items, the first node is due 2. If it holds 3,
+    /// its excess is `(3 - 2) * 3`. Without shares, this is the node's number of items.
     fn excess(&self, topic: Option<usize>, node: NodeId) -> i64 {
         let due = self.shares.get(&node).zip(self.sums.get(&topic));
         self.held(topic, node) * self.unit - due.map_or(0, |(share, sum)| share * sum)

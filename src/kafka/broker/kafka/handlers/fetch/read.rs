@@ -51,7 +51,7 @@ const FOLLOWER_FETCH_SINCE: i16 = 11;
 /// First version whose response names the current leader (KIP-951).
 const LEADER_HINTS_SINCE: i16 = 16;
 
-/// A response is nearly full once it holds this many times its remaining capacity.
+/// A response is nearly full once `left < used_bytes / NEARLY_FULL_RATIO` in its `FetchBudget`.
 const NEARLY_FULL_RATIO: usize = 16;
 
 /// What a response may hold.
@@ -524,9 +524,9 @@ impl Reader<'_> {
         if self.wants_this_replica || state.leader.is_none_or(|leader| leader == context.node_id) {
             return false;
         }
-        // The client is sent back to the leader only once the metadata version has the feature
-        // `FitFollowers`. A leader of an older release would offer this follower again at once, and
-        // starve the client.
+        // This follower sends the client back to the leader only once the metadata version has the
+        // feature `FitFollowers`. A leader of an older release would redirect it to this follower
+        // again at once, so the client would go back and forth without getting records.
         let can_return = !self.rack.is_empty()
             && image.state().metadata_version().supports(Feature::FitFollowers);
         let view = View::of(context, self.call, image);
@@ -582,8 +582,9 @@ impl Reader<'_> {
         let (epoch, end_offset) =
             at_source.map_or((epoch, end_offset), |end| (wanted.last_fetched_epoch, end));
         if !epoch.is_known() || end_offset == Offset::NONE {
-            // A client that saw a newer epoch than ours knows a newer leader. Otherwise the epoch
-            // is older than everything we know, and the offset decides.
+            // A client that saw a newer epoch than ours knows a newer leader. Otherwise the
+            // client's epoch is older than all of this log's. No divergence is reported then, and
+            // the read fails only if the fetch offset is out of range.
             let newer = wanted.last_fetched_epoch > partition.leader_epoch();
             return if newer { Err(Error::NotLeader) } else { Ok(None) };
         }
