@@ -35,6 +35,7 @@ pub enum GroupRequest {
     TxnOffsetCommit { version: i16, producer_id: ProducerId, request: OffsetCommitRequest },
     /// Stores offset 0 for some partitions in the named group. These are the partitions in which a
     /// TxnOffsetCommit was refused because its offsets came from a deleted topic of the same name.
+    /// Without any offset, the group could start at the end of the new topic, and skip its records.
     ResetRefusedOffsets(Str, Vec<OffsetCommitTopicResult>),
     /// A request about a share group (KIP-932).
     Share(ShareRequest),

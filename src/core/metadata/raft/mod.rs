@@ -167,7 +167,8 @@ pub(super) fn open(options: &MetadataOptions, publisher: Arc<Publisher>) -> Resu
 }
 
 /// Finds the last unapplied entry that changes ACLs or users. Returns its index plus one, or 0 if
-/// there is no such entry. An unreadable entry counts as one that changes them.
+/// there is no such entry. Until that entry is applied, the node's access rules may be older than
+/// those that its previous process enforced. An unreadable entry counts as one that changes them.
 fn last_access_change_count(log: &LogStore, start: &AppliedState, bounds: LogBounds) -> u64 {
     let leaves_access_unchanged = |index: u64| {
         let payload = log.entry(index).ok().flatten().map(|entry| entry.payload);
@@ -194,8 +195,8 @@ fn inspect_and_repair(
         !inspection.faults.is_empty() || !inspection.log_looks_complete() || lacks_snapshot;
     let (store, stored) = if may_refuse {
         // The start may be refused, so `peek` reads a temporary copy and leaves the store
-        // unchanged. Its failure, as on a full disk, is ignored, because the store is only
-        // additional evidence.
+        // unchanged. Its failure, as on a full disk, is ignored, because the store's content serves
+        // only to cross-check the log and the snapshots, and the inspection also works without it.
         let stored = store::peek(state_dir, owner).unwrap_or(Ok(None));
         (None, stored.map_err(Error::foreign(state_dir, owner))?)
     } else {

@@ -122,8 +122,8 @@ impl Transactions<'_> {
     }
 
     /// Rejects a write that may be late, although the coordinator has verified it. Such a write may
-    /// belong to an earlier transaction, or may undo a later write. `has_same_contents` compares
-    /// the write with a stored batch.
+    /// belong to an earlier transaction. If it is an offset commit, it may also overwrite the
+    /// offset of a later one. `has_same_contents` compares the write with a stored batch.
     pub fn screen(
         &self,
         guard: &mut TxnGuard,
@@ -158,8 +158,11 @@ impl Transactions<'_> {
                 has_batches: log.producer_state().next_sequence(id, epoch).is_some(),
             },
         };
-        // The opening batch is read from the log, because another leader may have appended it. If
-        // it cannot be compared, it counts as different, since an abort is safe.
+        // The *opening* is the transaction's first batch after an abort. It may be a late write of
+        // the aborted transaction, which shows if this write has its sequence but other contents.
+        // It is read from the log, because another leader may have appended it. If it cannot be
+        // read, it counts as different, which at worst makes the producer abort a sound
+        // transaction.
         let differs = || {
             let plan = opening.and_then(|(_, at)| log.read(at, log.log_end_offset(), 0, true).ok());
             let read = || plan?.execute_within(COMPARED_BYTES_MAX, ReadPlan::execute).ok()?.ok();
@@ -190,8 +193,9 @@ impl Transactions<'_> {
         epoch: LeaderEpoch,
         is_current: &dyn Fn(LeaderEpoch) -> bool,
     ) -> Result<Appended, Error> {
-        // The marker gets the earliest possible time. One in the future would hold up retention,
-        // whereas an early one expires no record.
+        // While the nodes' clocks disagree, the marker gets the earliest time that it can be now.
+        // Retention goes by a segment's largest timestamp, so a marker from the future would keep
+        // its segment for too long, whereas an early one makes no record expire sooner.
         let batch = marker.to_batch(self.0.clock.earliest());
         self.0.append_with(batch, Origin::Coordinator, |inner, batch| {
             let log = inner.leader_log(epoch)?;
@@ -239,7 +243,8 @@ impl Transactions<'_> {
 impl Inner {
     pub(super) fn check_guard(&self, guard: &TxnGuard) -> Result<(), Error> {
         let log = self.check_same_transaction(guard)?;
-        // The producer has used a newer connection since `screen`. Its retry is screened again.
+        // If the producer has used a newer connection since `screen` passed this write, the write
+        // may be late. It fails with a retriable error, and a retry goes through `screen` again.
         if guard.sender.is_some_and(|sender| self.writers.is_superseded(guard.producer(), sender)) {
             return Err(Error::NotLeader);
         }
@@ -257,7 +262,7 @@ impl Inner {
     /// The log, if the transaction is still the one that `guard` was taken in.
     fn check_same_transaction(&self, guard: &TxnGuard) -> Result<&Log, Error> {
         let log = self.leader_log(LeaderEpoch::NONE)?;
-        // Another leader may have appended the marker.
+        // If the leader epoch has changed, another leader may have ended the transaction meanwhile.
         if self.replica.leader_epoch() != guard.leader_epoch {
             return Err(Error::NotLeader);
         }

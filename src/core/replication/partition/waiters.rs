@@ -179,8 +179,9 @@ impl Drop for Waiters {
 /// A list of listeners with less capacity than this is not worth shrinking.
 const LISTENER_SLOTS_KEPT: usize = 64;
 
-/// Those who listen for a partition's changes. The list has its own lock, so that the guard that
-/// removes a listener can be dropped anywhere.
+/// Those who listen for a partition's changes. The list has its own lock, so that a listener's
+/// guard, which removes it when dropped, need not take the partition's lock. It can thus be dropped
+/// even while that lock is held.
 #[derive(Debug)]
 pub(super) struct Listeners<T>(Mutex<Slab<T>>);
 

@@ -14,8 +14,9 @@ use purlin_schema::shortened;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// The size that any row may have, in addition to `ROW_BYTES_PER_JSON_BYTE` for each byte of its
-/// JSON. A limit is needed because a list of empty objects becomes a null for every field of each.
+/// A row may take `ROW_BYTES_BASE + ROW_BYTES_PER_JSON_BYTE * JSON length` bytes. Without a limit,
+/// a small record could exhaust memory: in a list such as `[{},{},{}]`, each empty object becomes
+/// one null cell for every field of the item's type.
 const ROW_BYTES_BASE: usize = 16 << 20;
 const ROW_BYTES_PER_JSON_BYTE: usize = 8;
 

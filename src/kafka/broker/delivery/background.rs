@@ -1,9 +1,8 @@
 //! Background work: loads the share-partitions that this node has come to lead, so that their dead
-//! letters get written, and keeps their metrics and findings current.
+//! letters get written, and keeps their metrics and health reports current.
 //!
 //! A *queue* is a loaded share-partition, and takes one of the node's limited *slots*. A *job* is a
-//! record to deliver. The *store* is the share coordinator, and a *finding* is a problem that the
-//! health report shows.
+//! record to deliver. The *store* is the share coordinator.
 
 use super::inspection::Inspection;
 use super::queue::{Queue, is_read_only};
@@ -57,7 +56,9 @@ impl Delivery {
                 self.prune_closed_totals();
                 let mut queues = self.loaded_queues();
                 let mut inspection = Inspection::new(&self.waiting_memory);
-                // Start with the queues that the last inspection had no budget left for.
+                // One round of inspections may read only so many bytes from the logs. Each round
+                // starts at the first queue for which the previous one had none left, so that all
+                // get a turn.
                 first = first.checked_rem(queues.len()).unwrap_or(0);
                 queues.rotate_left(first);
                 for queue in queues {
@@ -192,7 +193,8 @@ impl Delivery {
         self.loaded_queues().iter().map(|queue| queue.figures(self.handles.node, now)).collect()
     }
 
-    /// Notes the time if `error` says that the store is full, which no other finding would report.
+    /// Notes the time if `error` says that the store is full, so that the health report can show
+    /// it.
     pub(super) fn record_store_error(&self, error: Option<&Error>) {
         if error == Some(&Error::StoreFull) {
             *self.store_full_at_ms.lock() = Some(self.handles.clock.monotonic_ms());

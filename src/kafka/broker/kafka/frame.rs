@@ -1,7 +1,8 @@
 //! Reads request frames, each a 32-bit length and then that many bytes, within memory budgets.
 //!
 //! A *lease* is a reservation in a budget. Some APIs reserve memory for their response, from an
-//! estimate, before they are handled. Names with `estimated` refer to their requests.
+//! estimate, before they are handled. In this module's names, `estimated` means a request of such
+//! an API.
 //!
 //! Invariants:
 //! - A peer costs no more than [`limits::UNBUDGETED_FRAME_BYTES_MAX`] outside the budgets. A larger frame is
@@ -41,8 +42,8 @@ const FRAME_CAPACITY_BYTES_MIN: usize = 2 * 1024 * 1024;
 /// The fewest bytes that a read asks for, so that small frames share a system call.
 const READ_BYTES_MIN: usize = 4096;
 /// A large frame reserves no memory until its first bytes have arrived, so that a length prefix
-/// alone cannot take any. Their number is the length divided by this, but at most the size of a
-/// small frame.
+/// alone cannot take any. It waits for `length / UNRESERVED_FRACTION_DIVISOR` bytes, or for
+/// `UNBUDGETED_FRAME_BYTES_MAX` if that is less.
 const UNRESERVED_FRACTION_DIVISOR: usize = 32;
 const LENGTH_BYTES: usize = 4;
 
@@ -215,7 +216,9 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                 .request_admission
                 .admit_small(&self.budgets.node, length * weight)
                 .await;
-            // A frame that is the buffer's only owner can be given its offsets without a copy.
+            // If the buffer holds exactly this frame, the frame takes all of it. Nothing else then
+            // refers to that memory, so the leader can write the offsets into a produced batch in
+            // place, without copying it.
             let bytes = match first_read == LENGTH_BYTES + length {
                 true => std::mem::take(&mut self.buffer),
                 false => self.buffer.split_to(length),

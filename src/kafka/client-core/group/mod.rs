@@ -508,8 +508,9 @@ impl GroupConsumer {
         starts.retain(|start| {
             wanted.contains(&partition(start)) && !self.held.contains_key(&partition(start))
         });
-        // The new partitions are marked as held before the lock is released, so that a heartbeat
-        // that is sent while they are being assigned cannot leave them out.
+        // The new partitions are marked as held before the lock is released, because the heartbeat
+        // task may send a heartbeat while the loop below starts to read them. If that heartbeat
+        // left them out, the coordinator could take them for given up.
         let new = starts.iter().map(partition);
         state.member.set_held(self.held.keys().copied().chain(new).collect_tree());
         drop(state);

@@ -165,7 +165,9 @@ impl TxnShard {
         let Some(producer_id) = fresh else { return Ok(Response::NeedsProducerId) };
         let created = Transaction {
             producer_id,
-            // Flink recognises an unused id by epoch 0.
+            // The first epoch must be 0. Flink calls InitProducerId on a series of transactional
+            // ids to abort leftover transactions, and takes epoch 0 to mean that an id was never
+            // used.
             epoch: ProducerEpoch::ZERO,
             last_epoch: ProducerEpoch::NONE,
             previous_producer_id: ProducerId::NONE,
@@ -228,7 +230,8 @@ impl TxnShard {
             return Ok(Response::Done(producer));
         }
         // A partition that this node's metadata does not have yet is refused with a retriable
-        // error, because the delivery of markers would skip it as deleted.
+        // error, because this coordinator would take it for a deleted partition when the
+        // transaction ends, and send it no marker.
         let exists = |name: &TopicPartition| {
             topics.by_name(name.topic.as_str()).is_some_and(|topic| topic.has(name.partition))
         };
@@ -245,7 +248,8 @@ impl TxnShard {
         if next.state != State::Ongoing {
             next.state = State::Ongoing;
             next.started = step.now.time;
-            // The producer knows its epoch, so a request with the previous one is stale.
+            // The producer has used its current epoch, so it has received the last bump. An
+            // InitProducerId with the previous epoch must no longer count as a retry of that bump.
             next.last_epoch = ProducerEpoch::NONE;
         }
         self.write(step, id, Some(next));

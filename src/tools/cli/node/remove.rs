@@ -159,9 +159,10 @@ pub(super) async fn remove_hosts(
         }
         let ids: Vec<NodeId> = leaving.iter().map(|broker| broker.id).collect();
         args.guard.awaiting_moves().require(admin, &ids).await?;
-        // All are drained first, so that no replica moves to a node that is removed next. The drain
-        // is skipped if a replication factor must be lowered, because the leaving nodes are then
-        // needed as targets of moves.
+        // All are drained first, so that no replica moves to a node that is removed next. That is
+        // skipped if some partition has more replicas than running nodes will remain. A removal
+        // lowers the factor only of a partition that is on every node, so until then its replicas
+        // must be able to move to the other leaving nodes.
         for broker in leaving.iter().filter(|_| overreplicated_topics.is_empty()) {
             drain::set_flag(admin, broker.id, DRAIN).await?;
         }

@@ -291,7 +291,8 @@ impl Operator<'_> {
             self.command("partition elect --all").await?;
             self.command(&format!("topic alter {topic} --unpin")).await?;
         }
-        // Each of these topics tests one pair of replication settings, whose factor must be kept.
+        // Each of these topics tests one pair of a replication factor and a minimum ISR size, so it
+        // is moved to as many nodes as its factor says.
         for (topic, pair) in self.world.pair_topics() {
             self.reassign(&topic, pair.factor).await?;
             self.command(&format!("topic alter {topic} --unpin")).await?;

@@ -86,7 +86,8 @@ impl Client {
                         sends_in_a_row += 1;
                         let count = self.send(burst_max).await;
                         let due = send_at + Duration::from_micros(1_000_000 * count / per_second);
-                        // The process does not catch up on all the sends that a fault has delayed.
+                        // If a fault has blocked its sends, the process makes up for at most
+                        // `CATCH_UP_MAX` of the lost time.
                         send_at = due.max(Instant::now() - CATCH_UP_MAX);
                     } else {
                         sends_in_a_row = 0;
@@ -107,7 +108,8 @@ impl Client {
         let keys = self.world.keys().into_iter();
         let keys: Vec<Key> = keys.filter(|_| self.rng.chance(50)).collect();
         let from_start = start == StartAt::Earliest;
-        // An empty assignment tells the checker that every key starts at a new position.
+        // The history's checker expects a reader to continue where it was in each key that it
+        // keeps. This reader starts anew in all keys, so an empty assignment is recorded first.
         let empty_assignment = Action::Assign(Assign { keys: Vec::new(), from_start: false });
         self.world.recorder.record_completed(self.process, empty_assignment);
         let action = Action::Assign(Assign { keys: keys.clone(), from_start });
@@ -224,6 +226,7 @@ pub(super) fn append_records(world: &World, batch: Batch, seen: &mut Seen) -> Re
 /// Parses a record's value as the number that its writer sent.
 pub(super) fn value_of(bytes: Option<&[u8]>) -> Value {
     let text = bytes.and_then(|bytes| std::str::from_utf8(bytes).ok());
-    // No client sends 0, so bytes that are not a number show as a phantom read.
+    // Bytes that are not a number become 0. No client sends 0, so the checker reports them as a
+    // record that nobody wrote.
     text.and_then(|text| text.trim_end().parse().ok()).unwrap_or_default()
 }

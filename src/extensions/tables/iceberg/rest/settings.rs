@@ -65,8 +65,8 @@ fn catalog_url(text: &str) -> Result<Url, &'static str> {
     url.ok_or("must have no `?` or `#`; a warehouse goes into `warehouse`")
 }
 
-/// Parses the setting `location`. An Azure URL is kept as it is, because catalogs need the account,
-/// which `parse_url` drops.
+/// Parses the setting `location`. An Azure URL is kept as it is, because the catalog needs the name
+/// of the storage account in it. `parse_url` would shorten it to `az://CONTAINER/PREFIX`.
 fn table_location(text: &str) -> Result<String, &'static str> {
     let text = text.trim().trim_end_matches('/');
     let is_azure = ["abfs://", "abfss://", "wasb://", "wasbs://"]

@@ -90,8 +90,9 @@ impl<'a> Message<'a> {
     /// Whether the message needs the table's old row to fill in its omitted values, and must be
     /// rejected without it.
     ///
-    /// Among the events of Purlin's own source, only updates need the row. The others, such as the
-    /// insert after a change of key, omit values only if a later event removes the row.
+    /// Among the events of Purlin's own source, only updates need the old row. That source omits
+    /// values from another event, such as the insert after a change of key, only if a later event
+    /// removes that row anyway. The missing values then do no harm.
     pub(super) fn needs_row(&self) -> bool {
         !self.unchanged.is_empty()
             && (self.op.as_deref() == Some("u") || self.source_position.is_none())
@@ -124,8 +125,9 @@ impl<'a> Message<'a> {
             if members.iter().any(has_value) {
                 continue;
             }
-            // A key that is still encoded is refused. It is often valid text, but matches no row,
-            // so a tombstone would be lost.
+            // A key that the pipeline has not decoded, such as an Avro key with its schema id, is
+            // refused. Its bytes are often valid text, which matches no row, so a tombstone would
+            // silently delete nothing.
             if !matches!(record_key, Some(Key::Columns(_))) && has_encoded_key(record) {
                 return Err("the key is binary; in [decode], set key = true if it has a schema, \
                             or key_format if it is a number"
