@@ -155,7 +155,8 @@ impl DataDir {
         // A relative path of one part lies in the working directory.
         let parent = self.root.parent().filter(|parent| !parent.as_os_str().is_empty());
         match self.disk.sync_dir(parent.unwrap_or(Path::new("."))) {
-            // The parent belongs to another user, so whoever created our directory has to sync it.
+            // This user may not open the parent, so the error is ignored. The sync is left to
+            // whoever created the data directory there.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
             other => other,
         }
@@ -164,8 +165,9 @@ impl DataDir {
     fn initialise(config: &NodeConfig, disk: &Arc<dyn Disk>) -> Result<MetaProperties, Error> {
         let root = &config.data_dir;
         let unusable = |error: io::Error| Error::DirNotUsable { dir: root.clone(), error };
-        // An unfinished join that no seed has admitted is turned into an init, because the seeds
-        // have said that they have no cluster.
+        // A node with seeds gets here if they have said that they have no cluster, so that it must
+        // form one. If an earlier start began a join that no seed admitted, the `joining` file
+        // becomes `initialising`. Otherwise the directory would be refused as not empty.
         if !config.seeds.is_empty()
             && read_joining(disk, root)?.is_some()
             && read_identity(disk, root)?.is_none()

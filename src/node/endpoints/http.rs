@@ -254,8 +254,9 @@ impl Host for Node {
     }
 
     fn knows_name(&self, name: &str) -> bool {
-        // The host of an allowed origin is accepted too. A proxy may pass it on in the `Host`
-        // header, and that origin's pages may use the port anyway.
+        // The host of an allowed origin is accepted too. A reverse proxy at that origin may pass
+        // its own name on in the `Host` header. Accepting it grants nothing new, because pages of
+        // that origin may use the port anyway.
         let is_of_origin = || {
             let image = self.handles.metadata.image();
             let statics = self.handles.statics();
@@ -283,8 +284,9 @@ impl Host for Node {
         let layers = image.config_layers(None, self.handles.node, &statics);
         let per_address = address
             .map_or(layers.connection_limits().1, |address| layers.connection_limit_of(address));
-        // Kafka clients can always have half of the file descriptors for clients. If they hold more
-        // than half, the HTTP port gets only the rest.
+        // Kafka and HTTP clients together may use `shared` file descriptors. The HTTP port gets at
+        // most `shared / 2`, so that it cannot lock out Kafka clients, and less if their open
+        // connections leave fewer.
         let shared = Shares::current().clients();
         let kafka = kafka::Metrics::get(&self.kafka.connections_open);
         let descriptors = (shared / 2).min(shared.saturating_sub(kafka as usize));

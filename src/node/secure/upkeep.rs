@@ -32,7 +32,8 @@ const WARNING_INTERVAL_MS: u64 = 600_000;
 const PERIOD: Duration = Duration::from_millis(UPKEEP_MS);
 
 /// A member's broker epoch, and the keyring revision that it has reported having. The report counts
-/// only for that epoch, because the member may restart from an older disk.
+/// only for that epoch. A member that restarts gets the keyring again, because its disk may have
+/// been restored to a state without that revision.
 type ConfirmedRevision = (Option<BrokerEpoch>, Revision);
 
 /// The state of the background work.
@@ -100,7 +101,8 @@ impl Upkeep {
     }
 
     /// Periodically closes the connections to removed nodes. It closes all connections when the
-    /// oldest trusted CA changes.
+    /// oldest trusted CA changes, because they may have been authenticated with a CA that a
+    /// rotation has now retired.
     async fn disconnect(&self) {
         let oldest_ca = || Some(self.trust.keyring()?.authorities().next()?.fingerprint());
         let mut trusted = oldest_ca();

@@ -117,8 +117,9 @@ impl TrustStore {
         now: UnixTime,
     ) -> Result<(), rustls::Error> {
         let checked = check_name(leaf, name);
-        // webpki does not apply name constraints to a common name, so the chain must also pass
-        // `verify`, which refuses CAs that have any.
+        // webpki does not apply name constraints to a common name, so a CA that is limited to some
+        // domains could name any host there. The chain must therefore also pass `verify`, which
+        // refuses CAs that have name constraints.
         if checked.is_err()
             && common_name_matches(leaf, name)
             && self.verify(leaf, chain, Role::Server, now).is_ok()

@@ -412,8 +412,10 @@ impl ReadPlan {
         epoch_of(epochs, batch)
     }
 
-    /// The leader epochs that the batches must have, with their start offsets. It is empty for a
-    /// sole replica, whose batches cannot come from a diverged history.
+    /// The leader epochs that the batches must have, with their start offsets. A batch with another
+    /// epoch may be one that this replica had truncated after a leader change, as in an older copy
+    /// of the file. The list is empty for a sole replica, whose log never diverges from another's,
+    /// so that a wrong epoch is simply corrected.
     fn required_epochs(&self) -> &[(LeaderEpoch, Offset)] {
         match &self.source {
             Source::Disk { epochs, .. } if self.has_peers => epochs,
@@ -450,8 +452,9 @@ impl ReadPlan {
             next = header.next_offset();
             let required = self.required_epochs();
             // The read ends before a batch with an unexpected epoch, unless the following batch
-            // shows that only this field is corrupt. The next read then begins with it, and
-            // `read_view` examines every first batch.
+            // shows that only this field is corrupt. The next read then begins with the suspect
+            // batch, and `read_view`, which checks the epoch of a read's first batch, decides
+            // whether it is corrupt.
             let is_unverified = verified_bytes > 0
                 && has_wrong_epoch(required, &header)
                 && !successor_confirms_epoch(

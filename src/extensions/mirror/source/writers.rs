@@ -57,7 +57,8 @@ impl WriteActivity {
                 activity.silence_ms = if later.is_none() { age } else { activity.silence_ms };
                 continue;
             };
-            // A silence is a pause only if an earlier write precedes it.
+            // The silence before `later_write` counts as a pause only once a probe has found an
+            // earlier write. Otherwise the producer may just have started.
             if let Some((later_age, later_write)) = later.replace((age, write))
                 && later_write != write
             {
@@ -73,8 +74,9 @@ impl WriteActivity {
         let mut sorted = Vec::from(self.pauses_ms.clone());
         sorted.sort_dyn();
         let usual = (sorted.len() >= REGULAR_PAUSES_MIN).then(|| sorted[(sorted.len() - 1) / 2]);
-        // The longest pause is used, because probes underestimate most of them. Outliers, which
-        // exceed both `SHORT_PAUSE_MS` and four times the median, are ignored.
+        // The longest pause is used. A pause is measured from a probed time to the next write, and
+        // not from the previous write, so most are too short. Outliers, which exceed both
+        // `SHORT_PAUSE_MS` and four times the median, are ignored.
         let longest = usual.map_or(0, |pause_ms| 4 * pause_ms).max(SHORT_PAUSE_MS);
         sorted.into_iter().filter(|pause_ms| *pause_ms <= longest).max().unwrap_or(0)
     }

@@ -23,8 +23,9 @@ pub(crate) struct Position {
     epoch: u64,
     /// The id of the writer that holds the epoch.
     owner: u64,
-    /// The id of the last commit. It is random, so that a commit is recognised even if it moves no
-    /// offset.
+    /// The id of the last commit. A writer that does not know whether its commit succeeded looks
+    /// for this random id in the stored position. The offsets alone would not tell, because a
+    /// commit may move none.
     commit: i64,
     topics: BTreeMap<TopicId, Topic>,
     /// What the sink has stored with its offsets.
@@ -164,7 +165,9 @@ impl Position {
 /// A proposed change of the position. It stays the same through all attempts to commit it.
 #[derive(Debug)]
 pub(crate) enum Proposal {
-    /// Takes the next epoch, unless another instance gets beyond the epoch `seen_epoch` first.
+    /// Takes the next epoch. `seen_epoch` is the epoch that this instance last held, or the stored
+    /// one if it has held none. The claim fails as fenced if another instance has stored a higher
+    /// one since.
     Claim { owner: u64, commit: i64, seen_epoch: u64 },
     /// Takes the next epoch, drops the offsets, and drops the sink's state unless `keeps_state`.
     Forget { owner: u64, commit: i64, keeps_state: bool },

@@ -33,9 +33,9 @@ use std::sync::Arc;
 pub const SHARE: &str = "share";
 
 /// The most finished ranges in one request. Further requests carry [`KEEPS_FINISHED_TAG`], so that
-/// they add to the earlier ranges. An older cluster would ignore the tag and replace those ranges.
-/// That cannot happen, because such a cluster already refuses the first request for having this
-/// many ranges.
+/// they add to the earlier ranges. A cluster that does not know the tag would let the second
+/// request replace the ranges of the first. It never gets a second request, because it refuses a
+/// first one that has this many ranges.
 const RANGES_PER_REQUEST_MAX: usize = 100_000;
 
 /// A share group's start offset and lag in one partition.

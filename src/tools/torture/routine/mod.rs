@@ -269,8 +269,9 @@ impl<'a> Operator<'a> {
         let begun = Instant::now();
         loop {
             let why = match self.health.query().await {
-                // The cluster is healthy, but no voter may fail yet. The wait goes on, because a
-                // node that joins becomes a voter a moment later.
+                // The cluster is healthy, but its quorum would not yet survive the failure of one
+                // voter. The wait goes on, because a node that joins becomes a voter a moment
+                // later.
                 Ok(0) if self.test_cluster.nodes.len() >= 3 => "no voter may fail".to_owned(),
                 Ok(_) => return Ok(()),
                 Err(why) => why,
@@ -311,8 +312,9 @@ impl<'a> Operator<'a> {
                 Err(refusal) => refusal,
             };
             self.report_refusal(&refusal);
-            // If the advice needs a replication factor, it gets one less than the number of nodes,
-            // because only the refusal to remove a node asks for one.
+            // Advice may have the placeholder `N` for a replication factor. Only the refusal to
+            // remove a node gives such advice, so `N` becomes the number of nodes that would
+            // remain.
             let advice = advice::commands(&refusal, self.test_cluster.nodes.len() - 1);
             if advice.is_empty() || !followed.insert(advice.clone()) {
                 break;

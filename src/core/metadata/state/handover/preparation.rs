@@ -22,15 +22,17 @@ use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{BrokerEpoch, NodeId};
 use std::collections::BTreeMap;
 
-/// How long successors may take to nearly catch up. A leader that responds gives its verdict a
-/// little before this timeout.
+/// How long successors may take to nearly catch up. A leader reports a successor that lags too far
+/// as `Unready` a little before this timeout.
 pub const APPROACH_MS: u64 = 1_500;
 /// How long a close successor may take to reach the seal.
 pub const DRAIN_MS: u64 = 2_000;
 /// How long a forced transfer waits to be drained. `Preparation::collecting` can allow longer, but
 /// only while the leader has responded within this time.
 pub const FORCED_MS: u64 = 6_000;
-/// How long a leader's response stays valid. Its seal lasts at least twice as long.
+/// How long a leader's report that the successor has reached the seal can approve the transfer. The
+/// seal lasts at least `2 * RESPONSE_VALID_MS` after the report, which leaves time to write the
+/// change before the seal ends.
 pub const RESPONSE_VALID_MS: u64 = 10_000;
 
 /// The request that a leader gets.

@@ -24,18 +24,21 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, LazyLock};
 
 /// A full file can be reused once its logs' segments are synced, which normally waits for several
-/// full files. The syncs start at once if the file holds this many bytes per log on average. They
-/// are then large enough to be efficient, and keep the device busy for a shorter time.
+/// full files. The syncs start after one full file if `file_bytes`, divided by the number of logs
+/// with entries, is at least this. Each sync is then large enough to be efficient, and the device
+/// is busy for a shorter time than after several files.
 const WAL_RECLAIM_LOG_BYTES: u64 = 1024 * 1024;
 /// The most zeros that are written ahead of a growing file, so that most syncs leave its length
 /// unchanged.
 const WAL_PREALLOCATED_BYTES_MAX: u64 = 1024 * 1024;
 /// Bytes that are gathered for one write call.
 const WAL_BUFFER_BYTES: usize = 1024 * 1024;
-/// The write-ahead log grows only while the usable disk space is this many times its size.
+/// The write-ahead log may grow to `bytes` only if the usable disk space is at least
+/// `WAL_FREE_SPACE_FACTOR * bytes`.
 const WAL_FREE_SPACE_FACTOR: u64 = 4;
 
-/// Zeros are preallocated only if they cover this many writes of the last one's size.
+/// Zeros are preallocated only if there would be at least `PREALLOCATED_WRITES_MIN * written` bytes
+/// of them, where `written` is the size of the last write.
 const PREALLOCATED_WRITES_MIN: u64 = 4;
 
 /// Zeros for preallocation. They are shared, so that no buffer is cleared each time that a file
@@ -199,7 +202,8 @@ impl Wal {
         }
         self.open_current(writer)?;
         // The logs are registered before the write, because a failed write may still leave entries
-        // behind.
+        // in the file. A log that is not in `live` writes no cancellation, so replay could apply
+        // those entries after a truncation.
         entries.iter().for_each(|entry| writer.register(&entry.wal_member));
         writer.was_used = true;
         let items = entries.iter().map(|entry| EntryToWrite {

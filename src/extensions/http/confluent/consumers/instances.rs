@@ -192,8 +192,10 @@ impl Task {
         while let Some(request) = self.next_request().await {
             if self.in_flight.is_some() && !request.command.is_read_only() {
                 match timeout(DELIVERY_WAIT, wait_for_delivery(&mut self.in_flight)).await {
-                    // A commit does not undo a poll that is still being delivered. A slow client
-                    // that commits on a timer would otherwise get the same records for ever.
+                    // A commit does not undo a poll that is still being delivered. If a client
+                    // reads its responses slowly and commits on a timer, each commit would
+                    // otherwise undo the current poll, and the client would get the same records
+                    // for ever.
                     Err(_) if matches!(request.command, Command::Commit(_)) => {}
                     delivery => self.finish_delivery(delivery == Ok(true)),
                 }
@@ -260,8 +262,9 @@ impl Task {
             // The poll is cancelled if its client has left. If it went on, it would move the
             // positions past records that nobody receives.
             () = reply.closed() => return,
-            // A newer request also ends the poll. It suggests that the poll's client has left,
-            // which a proxy may hide.
+            // A newer request also ends the poll. The client has probably given up on the poll, and
+            // a proxy between them may keep the poll's connection open, so that `reply` is not
+            // closed.
             Some(superseding_request) = self.requests.recv() => {
                 let by_poll = matches!(superseding_request.command, Command::Poll(_));
                 self.superseding_request = Some(superseding_request);

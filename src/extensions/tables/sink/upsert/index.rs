@@ -3,7 +3,7 @@
 //!
 //! The index follows the table's list of files, whichever writer has changed that list. An entry is
 //! *dead* if its row is deleted or its file is gone. Lookups skip dead entries, and `follow`
-//! removes them once they exceed an eighth of the live rows.
+//! removes them once there is more than one for every eight live rows.
 
 use crate::files::{Key, NameMapping};
 use crate::iceberg::{LiveFile, Table};
