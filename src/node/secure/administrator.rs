@@ -37,7 +37,8 @@ const PASSWORD: &str = "sasl.password=";
 const ADDRESS_MARKER: &str =
     "# The next line follows this node's address. Delete this comment to keep your own.";
 
-/// How often the given password is compared with the user's.
+/// How often the node looks for changes of the given password, and of the administrator's
+/// credentials in the cluster.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Whether `admin.properties` can point at this listener, which requires SASL_SSL.
@@ -98,7 +99,9 @@ impl Security {
             .find(is_sasl_ssl)
             .or(endpoints.first())
             .expect("invariant: a node has a listener");
-        // A listener with the operator's certificate is verified by its CA, or the system's.
+        // If the listener presents the operator's own certificate, the file names the operator's
+        // truststore, or no CA at all, so that clients use the system's. Otherwise it names the
+        // cluster's CA.
         let ca = match settings.get(SSL_KEYSTORE_LOCATION.name) {
             Some(path) if !path.is_empty() && self.trust().keyring().is_some() => {
                 SSL_TRUSTSTORE_LOCATION.get(settings)
@@ -130,8 +133,9 @@ pub(crate) struct AdminFile {
 }
 
 impl AdminFile {
-    /// Updates the file whenever the given password or the user's changes. While the file has no
-    /// password that works, this asks the other nodes for theirs.
+    /// Updates the file whenever the given password changes, or the administrator's credentials in
+    /// the cluster do. While the file has no password that works, this asks the other nodes for
+    /// theirs.
     pub(crate) async fn follow(mut self, metadata: purlin_metadata::Handle, peers: Peers) {
         let mut known = credentials(metadata.image().state().access());
         let mut fetcher = PasswordFetcher::new(peers);
@@ -249,7 +253,7 @@ impl AdminFile {
         store::replace(&self.path, text.as_bytes(), store::PRIVATE).map_err(unusable)
     }
 
-    /// Rewrites the `bootstrap.servers` line, unless the user has deleted `ADDRESS_MARKER`.
+    /// Rewrites the `bootstrap.servers` line, unless the operator has deleted `ADDRESS_MARKER`.
     fn update_address(&self) -> Result<(), Error> {
         let Ok(bytes) = tls::read_file(&self.path) else { return Ok(()) };
         let marker = format!("{ADDRESS_MARKER}\n{BOOTSTRAP}");

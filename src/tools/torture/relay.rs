@@ -75,7 +75,8 @@ impl Links {
 }
 
 /// The range from which a run picks its ports. Services and ephemeral ports are usually outside it,
-/// which matters because a listener on the wildcard address also takes the port on our addresses.
+/// which matters because a program that listens on 0.0.0.0 also occupies its port on the run's own
+/// loopback addresses.
 const PORTS: std::ops::Range<u16> = 20_000..32_000;
 
 /// The relays of a cluster. Dropping them ends them.

@@ -144,7 +144,8 @@ pub(crate) enum ControlCall {
     /// Proposes a change of a mirror. The response is `Proposed`.
     Mirror(super::super::state::mirror::Change),
     /// Asks a leader to drain these partitions: to pause their writes until the successors have
-    /// caught up. It is their leader as of `applied_count` entries. The response is `HandingOver`.
+    /// caught up. The recipient leads them in the metadata after `applied_count` entries. The
+    /// response is `HandingOver`.
     HandOver {
         applied_count: u64,
         transfers: Vec<Transfer>,
@@ -152,7 +153,8 @@ pub(crate) enum ControlCall {
     /// Proposes to record that a node has applied entries which the cluster has lost. The response
     /// is `Proposed`.
     Diverged(NodeId),
-    /// Tells any node that the sender stops, although no controller has confirmed that.
+    /// Tells any node that the sender is shutting down, although no controller has recorded the
+    /// shutdown in the metadata.
     Stopping(NodeId, BrokerEpoch),
     /// Asks any member for a summary of its log. It carries the caller's last applied entry.
     History(Option<LogId>),
@@ -164,9 +166,9 @@ pub(crate) enum ControlCall {
     },
     /// Proposes the leader changes that a stopping leader asks for. The response is `Proposed`.
     PassOn(Vec<Transfer>),
-    /// Like `HandOver`, but sent by a stopping follower that wants the last records, because it may
-    /// be elected after a restart. `registration` is its broker epoch. The response is
-    /// `Approaching`.
+    /// Like `HandOver`, but sent by a stopping follower that wants to copy the leader's last
+    /// records first, because it may be elected when it has restarted. `registration` is its broker
+    /// epoch. The response is `Approaching`.
     Collect {
         applied_count: u64,
         registration: BrokerEpoch,

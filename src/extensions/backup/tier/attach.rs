@@ -1,16 +1,13 @@
 //! Loads the partitions of a restore from the bucket of the source cluster's tiered storage.
 //!
-//! *Attaching* a partition makes the target serve its records from the source's objects. A restore
-//! first sends empty batches as placeholders for the attached offsets. Some of them carry the
-//! idempotency keys that have not expired. It then sends the records that must be copied, and the
-//! missing transaction markers. A last request replaces the placeholders with the source's objects.
+//! *Attaching* a partition makes the target cluster serve its records from the source's objects. A
+//! restore first sends empty batches as placeholders for the attached offsets. Some of them carry
+//! the idempotency keys that have not expired. It then sends the records that must be copied, and
+//! the missing transaction markers. A last request replaces the placeholders with the source's
+//! objects.
 //!
 //! An *extent* says which offsets of a partition are attached and which are copied. A *block* is an
 //! object with record batches, and a partition's *manifest* lists its blocks.
-//!
-//! The *target* is the cluster that is restored into. *Idempotency keys* are the keys by which a
-//! broker recognises the retry of an HTTP write. A *gap* is a range of offsets that the bucket
-//! lacks.
 
 use super::contents::Contents;
 use super::extent::Extent;
@@ -90,6 +87,8 @@ impl Attachments<'_> {
         // The rewriter builds the batches to send. Its `fill` pads the log with empty batches.
         let mut rewriter = Rewriter::attaching(restored, attached).keeping_keys(loader.keeps_keys);
         // The source may have uploaded more records since an earlier run copied this partition.
+        // That run may have ended the target's log with a marker of its own, which `copy_blocks`
+        // then checks against the source.
         let has_grown = extent.may_grow && start < restored && restored <= end;
         let last = if has_grown { batch_before(loader, restored).await? } else { None };
         let marker = last.filter(BatchHeader::is_control);
@@ -104,7 +103,8 @@ impl Attachments<'_> {
         sent_bytes += loader.send(rewriter.take()).await?;
         if attached > Offset::ZERO {
             let url = (*url).to_owned();
-            // `retired` names a manifest to attach in place of the partition's newest one.
+            // `retired` names a manifest from before a deletion of records, which the target must
+            // attach in place of the partition's newest one.
             let retired = extent.retired.map(|pointer| (pointer, start));
             loader
                 .attach(&Attachment {
@@ -122,8 +122,9 @@ impl Attachments<'_> {
         Ok(LoadStats { sent_bytes, aborted_transactions })
     }
 
-    /// Passes the unexpired idempotency keys in `offsets` on to the target, so that it recognises a
-    /// producer's retry. Downloads only blocks that may have such keys. Returns the bytes sent.
+    /// Passes the unexpired idempotency keys in `offsets` on to the target, so that it recognises
+    /// the retry of an HTTP write. Downloads only blocks that may have such keys. Returns the bytes
+    /// sent.
     async fn copy_idempotency_keys(
         &self,
         loader: &Loader<'_>,
@@ -216,8 +217,9 @@ impl Attachments<'_> {
                 sent_bytes += loader.push(rewriter, batches).await?;
                 next = end;
             }
-            // Open transactions are ended before a gap, because their markers may have been in it.
-            // The same producer's next marker would otherwise commit or abort them.
+            // A gap is a range of offsets that the bucket lacks. Open transactions are ended before
+            // it, because their markers may have been in it. Otherwise the marker of the same
+            // producer's next transaction would commit or abort them too.
             let end = blocks.entries.last().map(|block| block.end);
             if let Some(gap) = extent.gaps.iter().find(|gap| Some(gap.start) == end)
                 && gap.end.since(gap.start)

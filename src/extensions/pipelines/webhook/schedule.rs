@@ -179,8 +179,9 @@ impl Schedule {
         self.consecutive_failures += 1;
         self.consecutive_first_failures += u64::from(failures == 1);
         // The length of the pause after a record's first request depends only on how many first
-        // requests have failed. On a quiet topic, one bad record's retries can fail many times in a
-        // row, although the receiver would accept new records.
+        // requests have failed, and not on failed retries. On a quiet topic, one bad record's
+        // retries can fail many times in a row although the receiver works, and they should not
+        // lengthen the pause after a new record.
         let (kind, consecutive_failures) = match failures {
             1 => (Kind::First, self.consecutive_first_failures),
             _ => (Kind::Retry, self.consecutive_failures),

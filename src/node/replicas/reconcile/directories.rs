@@ -115,8 +115,9 @@ impl<F: Fetchers> Reconciler<F> {
         // A mutant is a deliberate bug that only tests enable, so `checks` is normally true.
         let checks = !Mutant::CheckpointsTrusted.is_active();
         // A directory without a readable id may be of an older topic of this name. It counts as
-        // this topic's only if the node has flushed offsets for it, or if a partition has no other
-        // replica. In any other case it gets the zero id, and is set aside.
+        // this topic's only if the node has flushed offsets for it, or if some partition of the
+        // topic has only one replica, so that the directory may hold the only copy of its records.
+        // In any other case it gets the zero id, and is set aside.
         let guess_owner = || {
             let is_sole = topic.partitions().any(|(_, partition)| partition.replicas.len() == 1);
             let is_known = self.shared.has_durable_offsets(topic.id, dir);
@@ -256,7 +257,8 @@ impl<F: Fetchers> Reconciler<F> {
         Some((id, disposition(image, &name, id, is_old)))
     }
 
-    /// The topic id that a directory holds, or zero. The id in a stray's name may be a guess.
+    /// The topic id in the directory's `partition.metadata`, or zero. The id in a stray's name is
+    /// not used, because `claim_directory` may only have guessed it.
     fn owner_of(&self, dir_name: &str) -> TopicId {
         let id = checkpoint::read_topic_id(&self.disk, &self.logs_dir.join(dir_name));
         id.ok().flatten().unwrap_or(TopicId::ZERO)
@@ -326,8 +328,8 @@ impl<F: Fetchers> Reconciler<F> {
         }
     }
 
-    /// Makes renames among the partitions' directories durable. When that fails, a crash may bring a
-    /// directory back under its old name; the next start then sets it aside.
+    /// Makes renames among the partitions' directories durable. When that fails, a crash may bring
+    /// a directory back under its old name; the next start then sets it aside.
     pub(super) fn sync_logs_dir(&self) {
         if let Err(error) = self.disk.sync_dir(&self.logs_dir) {
             purlin_base::error!(%error, dir = %self.logs_dir.display(), "cannot be synced");

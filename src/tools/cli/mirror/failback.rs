@@ -185,8 +185,9 @@ async fn check_unprotected(old: &Mirror<'_>, mirror: &Description) -> Result<(),
     Ok(())
 }
 
-/// Fails if a group still reads the topics at the old source. A client that ignores leader epochs
-/// would skip the records that replace those it has read.
+/// Fails if a group still reads the topics at the old source. The failback truncates them there,
+/// and copies other records to the same offsets. A client that ignores leader epochs would not
+/// notice, and would skip the new records below its position.
 async fn check_no_group_reads(old: &Mirror<'_>, mirror: &Description) -> Result<(), Failure> {
     let admin = Admin::new(old.cluster.clone());
     let mirrored_topics = BTreeSet::of(mirror.topics.iter().map(|topic| &topic.topic));
@@ -452,7 +453,8 @@ impl<'a> Failback<'a> {
             ),
             without_access: true,
             allow_missing: false,
-            // This is safe, because the saved topics refuse writes by now, so any open transaction
+            // This accepts a backup that may have caught a transaction in the middle of its commit.
+            // That is safe, because the saved topics refuse writes by now, so such a transaction
             // belongs to other topics.
             allow_partial_transactions: true,
             without_schemas: self.mirror.without_schemas,

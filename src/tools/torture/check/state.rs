@@ -210,8 +210,9 @@ impl Replay {
                 retention_ms,
                 paused_ms,
             } => {
-                // The copy is registered as a backup, so that its findings are not dropped as
-                // repeats of those about the source topic.
+                // The copy is a restored or mirrored topic. `validate` reports each kind of anomaly
+                // once for a topic and once for its backups. So the copy counts as a backup, or a
+                // finding about the source topic could hide one about the copy.
                 let observer = self.register_observer(op, &observer, Source::Backup);
                 self.copy_starts.push(CopyStart {
                     observer,

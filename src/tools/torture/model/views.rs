@@ -128,9 +128,10 @@ impl Model {
             if shown.is_some_and(|shown| shown.offset > offset) {
                 return None;
             }
-            // The view lacks this record, but shows an older value of its key. That is allowed for
-            // a slow reader, and for a replica that copied a compacted range and does not yet serve
-            // all of it.
+            // The view lacks this record, but shows an older value of its key. That is allowed in
+            // two cases. A slow reader may have read the older value before compaction removed both
+            // this record and a tombstone after it. Or a replica has copied a compacted range, and
+            // the write that replaced this record lies beyond the end that it serves so far.
             if shown.is_some_and(|shown| !shown.tombstone) {
                 let slow = view.ended.saturating_sub(view.began) >= tombstone_life;
                 let overtaken = superseding.get(&write.key).is_some_and(|by| {
@@ -237,7 +238,8 @@ struct SupersedingOffsets {
     expired_tombstone: i64,
 }
 
-/// Whether the view must hold every key that is live at its end.
+/// Whether the view must hold every key that is live at its end. `snapshot` means that the view is
+/// one state of the partition, and not a series of fetches that compaction may overtake.
 fn must_hold_all_live_keys(view: &View) -> bool {
     view.snapshot && matches!(view.reach, Reach::Stable | Reach::Final)
 }

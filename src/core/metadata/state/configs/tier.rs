@@ -130,7 +130,8 @@ pub(super) fn check(
     next: &ConfigMap,
 ) -> Result<(), Refusal> {
     let refusal = |message| Refusal::new(RefusalKind::InvalidConfig, message);
-    // Earlier metadata versions refused tiering, and that rule holds until the cluster's is raised.
+    // Earlier metadata versions refused tiering, and that rule holds until the cluster's metadata
+    // version is raised.
     if state.old_rules().has(OldRule::TieringRefused)
         && next.get(ENABLE.name).is_some_and(|value| value.trim() != "false")
     {

@@ -94,7 +94,8 @@ impl Groups {
 
     fn request_sweep(&mut self, step: &mut Step<'_>, deleted: BTreeSet<Str>) {
         self.table.offsets.sweeps.deleted.get_or_insert_default().extend(deleted);
-        // The sweep waits for a timer, because this step has not checked that the shard can write.
+        // The sweep writes tombstones, and this step has not checked that the shard can write. So
+        // it is left to a timer that is due at once.
         self.timers.set(Timer::OffsetExpiry, step.now.monotonic_ms);
     }
 
@@ -182,8 +183,10 @@ impl Groups {
                 && offset_expiry_start.is_some_and(|since| {
                     is_expired(committed, since, step.now.time, retention_ms, counted_ms)
                 });
-            // A group that is "empty and convertible" has no members. `recreated` remembers the
-            // offsets of deleted topics to which members still subscribe.
+            // A group that is "empty and convertible" has no members. While it has some that
+            // subscribe to a deleted topic, they may commit their old positions to a new topic of
+            // that name. `recreated` remembers the offset that is deleted here, so that such a
+            // commit can be recognised and refused.
             if state.is_of_deleted_topic(committed)
                 && state.is_subscribed
                 && !group.is_empty_and_convertible()
@@ -262,8 +265,9 @@ impl TopicState {
     }
 }
 
-/// Whether an offset is past its own expiry time or, without one, past the retention. `counted_ms`
-/// gives how much of the time since a given moment counts towards expiry.
+/// Whether an offset is past its own expiry time or, without one, past the retention.
+/// `counted_ms(since)` is the time from `since` to now, without the periods in which the topic's
+/// retention was paused or its mirror was out of sync.
 fn is_expired(
     committed: &StoredOffset,
     offset_expiry_start: TimestampMs,

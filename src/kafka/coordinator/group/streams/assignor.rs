@@ -9,11 +9,7 @@
 //! - Members differ by at most one active task of each stage, and a process's share is proportional
 //!   to its number of threads, unless standbys have just taken over.
 //! - The same holds for the stateful tasks, and for all tasks. Among processes with different
-//!   numbers of threads, the balance of all tasks can be off by one more.
-//!
-//! A member is *warm* for a task if it has the task's state. A *load* is the number of copies that
-//! a member or process has been given so far. A `StageAndHolder` is the index of a stage, paired with the
-//! index of a member or process.
+//!   numbers of threads, members' totals of active tasks can differ by two.
 
 use super::apportion::{Affinity, Holder, StageAndHolder, divide};
 use super::tasks::{Role, Task, Tasks};
@@ -50,13 +46,16 @@ struct Placement<'a> {
     /// The index of the task's subtopology. Stateful and stateless subtopologies are numbered
     /// separately.
     stage: usize,
-    /// The members that have the task's state, the most current first.
+    /// The members that are *warm* for the task, that is, have its state. The most current comes
+    /// first.
     warm: Vec<(StateFreshness, usize)>,
     /// The members that get the task. The first runs it, and the others keep standbys.
     owners: Vec<usize>,
 }
 
-/// The task counts during an assignment. Members and processes are identified by index.
+/// The task counts during an assignment. A *load* is the number of copies that a member or process
+/// has been given so far. Members and processes are identified by index, and a `StageAndHolder`
+/// pairs such an index with that of a stage.
 struct Loads {
     /// The process of each member.
     process_of: Vec<usize>,
@@ -265,9 +264,9 @@ impl Loads {
             let has_vacancy = loads.vacancies.contains_key(&(placement.stage, member));
             (freshness == StateFreshness::Active && has_vacancy).then_some(member)
         };
-        // Tasks stay with their active member while it has vacancies. Some tasks could move to a
-        // process that gains tasks and has their state. The member first keeps the others, because
-        // moving those would need a restore.
+        // Tasks stay with their active member while it has vacancies. If it must give some up,
+        // those should be tasks whose state a process in `gaining` already has, because they move
+        // without a restore. So this first pass fills the vacancies with the other tasks.
         self.assign_pass(placements, 1, |loads, placement| {
             let mut others =
                 placement.warm.iter().skip(1).map(|(_, member)| loads.process_of[*member]);
@@ -281,8 +280,8 @@ impl Loads {
                 .iter()
                 .find_map(|(_, member)| loads.vacancy_in_process(placement.stage, *member))
         });
-        // A task that has lost its active member goes to a standby even without a vacancy, up to
-        // about twice the quota, so that it need not wait for a restore.
+        // A task that has lost its active member goes to a standby even without a vacancy, so that
+        // it need not wait for a restore. The standby's load must be at most `2 * quota`.
         self.assign_pass(placements, 1, |loads, placement| {
             let standbys =
                 placement.warm.iter().take_while(|warm| warm.0 == StateFreshness::Standby);

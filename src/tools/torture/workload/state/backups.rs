@@ -110,7 +110,8 @@ impl Backups {
         }
         let number = report["snapshot"].as_u64().unwrap_or_default();
         let mut settings = vec![expiry::NODE_SETTING];
-        // By default, a node rejects the short locks of the restored share groups.
+        // The run's share groups have record locks as short as one second. With its default
+        // minimum, the new node would reject that config when it is restored.
         settings.extend(self.context.world.load.share.is_some().then_some(share::SHORT_LOCKS));
         let (_node, address) = match tools.start_target(&settings).await {
             Ok(target) => target,
@@ -179,8 +180,9 @@ impl Backups {
         taken: &Range<i64>,
     ) -> Result<(), Failure> {
         let mut readings = Vec::new();
-        // `later` collects the restored records that lie beyond the end of their partition's
-        // reading.
+        // A reading is what the model checks of one partition, and it ends at the first transaction
+        // that the restore aborted. `later` collects the ids of the restored records beyond that
+        // end.
         let mut later = Vec::new();
         let mut roles: Vec<Role> =
             self.context.permanent_topics().iter().map(|topic| topic.role).collect();
