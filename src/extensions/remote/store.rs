@@ -86,7 +86,8 @@ impl Store {
     }
 
     /// Returns the store for the snapshots of a cluster's restore points, which are saved states of
-    /// its topics. In an object's name there, the snapshot takes the place of the cluster.
+    /// its topics. An object's name there has the snapshot's id where a tiered object's name has
+    /// the cluster id.
     pub fn snapshots(&self, cluster: ClusterId) -> Result<Self, Error> {
         Ok(Self { bucket: self.bucket.below(&format!("{cluster}/points"))?, ..self.clone() })
     }

@@ -180,8 +180,9 @@ impl<'a> Check<'a> {
             let small = row.name();
             let large = ceiling.name();
             let effect = row.ceilings.1;
-            // `small` should not exceed `large`. The settings below are compared only if they are
-            // given, because a default above `large` is only a limit that is never reached.
+            // `small` should not exceed `large`. The three settings in `is_limit` are compared only
+            // if the user gave them. If their default exceeds `large`, it is just a limit that is
+            // never reached.
             let is_limit = [
                 names::MAX_CONNECTIONS_PER_IP,
                 names::MESSAGE_MAX_BYTES,

@@ -6,9 +6,8 @@
 //! did forget. Only `OwnMembership` grants a vote that openraft would refuse.
 //!
 //! A poll is the pre-vote, which asks the other voters for their vote and log end. A member is
-//! rolled back if it lacks entries that it once held. A `Mutant` is a deliberate bug that tests can
-//! switch on. A `Vote` is openraft's: a term and a node. It is *committed* once a quorum has
-//! granted it, so that the node is the leader.
+//! rolled back if it lacks entries that it once held. A `Vote` is openraft's: a term and a node. It
+//! is *committed* once a quorum has granted it, so that the node is the leader.
 
 use crate::messages::types::{LogId, NO_VOTE, Vote};
 use purlin_base::types::mutant::Mutant;
@@ -45,7 +44,8 @@ fn highest_vote(poll: &PollResponses) -> Vote {
 }
 
 /// The vote to adopt before standing for election, if the poll shows a higher term. Without it, a
-/// rolled-back leader could lead again in a term that it has forgotten.
+/// rolled-back leader could lead again in a term that it has forgotten. (Here and below, a `Mutant`
+/// is a deliberate bug that tests can switch on.)
 pub(super) fn vote_to_adopt(local_vote: Vote, poll: &PollResponses) -> Option<Vote> {
     let term = highest_vote(poll).leader_id.term;
     (term > local_vote.leader_id.term && !Mutant::SurveyedTermIgnored.is_active())
@@ -201,9 +201,9 @@ impl TrustStatus {
         voters: &Voters,
         poll: &PollResponses,
     ) -> Option<Target> {
-        // Abstentions count towards the quorum unless this member is known to have lost state. Only
-        // one faulty voter is tolerated. If the abstaining voter is the faulty one, this member's
-        // files, which look intact, really are intact.
+        // Abstentions count towards the quorum unless this member is known to have lost state. The
+        // rules assume at most one faulty voter. A voter abstains because its own storage is
+        // faulty, so it is that one, and this member's files, which look intact, can be trusted.
         let abstentions_count =
             self.trust != Trust::Lost || Mutant::TargetCountsAbstention.is_active();
         let counts = |id: u64| {

@@ -39,10 +39,10 @@ use std::sync::Arc;
 const LEFTOVER_SUFFIXES: [&str; 3] = [".tmp", ".deleted", ".cleaned"];
 
 impl Listing {
-    /// Detects a lost first segment, and returns its base offset. A segment that retention may have
-    /// removed does not count as lost, unless the partition has other replicas (`has_peers`). Then
-    /// a doubtful case counts as a loss. This replica could otherwise become leader, and make
-    /// intact replicas delete up to its log start.
+    /// Detects a lost first segment, and returns its base offset. If it is unclear whether
+    /// retention removed the segment, it counts as lost only if the partition has other replicas
+    /// (`has_peers`). If a real loss were taken for retention, this replica could become leader
+    /// with too high a log start, and the intact replicas would delete their records below it.
     pub(crate) fn lost_first_segment(
         &self,
         hints: &OpenHints,
@@ -59,8 +59,8 @@ impl Listing {
             // recently written entry. So the recorded start or a leftover index file counts as
             // evidence of a lost segment.
             None if has_peers => Some(self.offsets_of(FileKind::Index).fold(start, Ord::min)),
-            // A leftover index file shows a loss only after a clean stop. Otherwise the log start
-            // checkpoint may lag behind retention.
+            // A leftover index file shows a loss only after a clean stop. After a crash, retention
+            // may have deleted the segment since the log start checkpoint was last written.
             None => self.offsets_of(FileKind::Index).next().filter(|_| hints.clean_shutdown),
         };
         base.filter(|base| *base < first).map(|base| base.max(first.plus(-i64::from(i32::MAX))))

@@ -2,10 +2,8 @@
 //! (docs/contributing/FORMAT.md#restore-points).
 //!
 //! A cluster stores its points in the *catalog*, which describes the cluster and is kept in its
-//! object store (the *bucket*). A topic is *saved* if its records go to the bucket, either by
-//! tiering or as *snapshots*, which are uploaded for a point. A partition's *cut* is its offsets at
-//! the point. A topic that cannot be saved for now *lags*, or is *held back*: it keeps its cut from
-//! an earlier point.
+//! bucket. A topic is *saved* if its records go to the bucket, either by tiering or as *snapshots*,
+//! which are uploaded for a point. A partition's *cut* is its offsets at the point.
 
 use super::catalog::Catalog;
 use super::lag::Lag;
@@ -39,7 +37,8 @@ pub struct Point {
     /// The end offset of each partition of `__transaction_state` at the point.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub transaction_ends: BTreeMap<i32, Offset>,
-    /// The topics and groups that this point holds back.
+    /// The topics and groups that this point holds back. A topic that cannot be saved for now
+    /// *lags*, or is *held back*: it keeps its cut from an earlier point.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lag: Option<Lag>,
 }
@@ -200,7 +199,8 @@ impl Point {
     }
 
     /// Copies each topic's `gaps_ms` from the previous point `last`, because that point may later
-    /// be dropped from the stored points.
+    /// be dropped from the stored points. A restore with `--at` must still see that an upload had
+    /// gaps.
     pub fn inherit_gaps(&mut self, last: &Self) {
         for (id, topic) in &mut self.topics {
             topic.gaps_ms = last.topics.get(id).and_then(|previous| previous.gaps_ms);
@@ -302,10 +302,11 @@ impl Point {
         lowest_offsets
     }
 
-    /// Sets the groups in `snapshot` back to their positions at this point. A group that had no
-    /// position in a partition begins at the log start. It must process those records again,
-    /// because its later output is not restored. Returns the groups and partitions that begin at
-    /// the log start for this reason.
+    /// Sets the groups in `snapshot`, a backup's description of the whole cluster, back to their
+    /// positions at this point. A group that had no position in a partition begins at the log
+    /// start. It must process those records again, because what its application produced from them
+    /// after the point is not restored. Returns the groups and partitions that begin at the log
+    /// start for this reason.
     pub(super) fn rewind(&self, snapshot: &mut Snapshot) -> ReplayingGroups {
         let mut rewind = Rewind::new(self, snapshot);
         let offsets: BTreeMap<_, _> = self

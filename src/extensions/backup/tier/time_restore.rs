@@ -3,17 +3,15 @@
 //!
 //! A *restore point* has the offsets of all saved partitions as of one moment, and names
 //! *snapshots*, the records that were uploaded for it. A *head* says what a tiered partition has
-//! uploaded, and a *retired* head is one from before a deletion. Deleted data stays in the bucket
-//! for the *grace period*. A point's *cut* is the offsets that it has for a partition, and its
-//! `cut_ms` is the time when they had all been read. The *source* is the cluster that wrote the
-//! bucket.
+//! uploaded.
 //!
 //! A compacted topic ends where it ended at that time, because later records would replace its
 //! values. Any other topic also gets all later records, so one restore has everything that was
 //! deleted since.
 //!
-//! Invariant: only a restore point or a head shows that a record was deleted before that time. The
-//! grace period shows nothing, because it may have changed.
+//! Invariant: only a restore point or a head shows that a record was deleted before that time. It
+//! is not inferred from the grace period, for which deleted data stays in the bucket, because that
+//! setting may have changed.
 
 use super::bucket_history::{BucketHistory, TopicAtPoint, ignore_lost};
 use super::contents::Contents;
@@ -48,9 +46,11 @@ pub(super) struct TimeRestore<'a> {
     pub(super) at: TimestampMs,
     /// The `--later` option. With `All`, compacted topics also get their later records.
     pub(super) later: Later,
-    /// The restore points of each topic, and the retired heads of each partition.
+    /// The restore points of each topic, and the retired heads of each partition. A retired head is
+    /// one that was kept from before a deletion.
     pub(super) past: &'a BucketHistory,
-    /// The current offsets in the running source, or `None` if the restore goes to another cluster.
+    /// The current offsets in the running source, which is the cluster that wrote the bucket, or
+    /// `None` if the restore goes to another cluster.
     pub(super) live: Option<&'a LiveOffsets>,
     /// What the bucket has of the selected topics.
     pub(super) contents: &'a Contents<'a>,
@@ -75,7 +75,8 @@ impl TimeRestore<'_> {
                 (0..facts.partitions).map(|index| PartitionId::new(*id, PartitionIndex(index)));
             jobs.extend(partition_ids.map(|partition_id| (partition_id, facts)));
         }
-        // All partitions of a topic have to end at the same time.
+        // All partitions of a topic have to end at the same time. So if one of them ends at the
+        // requested time, the whole topic is restored as a compacted one.
         let checks = jobs.iter().filter(|_| self.later != Later::All).map(
             |&(partition_id, facts)| async move {
                 Ok::<_, purlin_remote::Error>(
@@ -110,6 +111,7 @@ impl TimeRestore<'_> {
     }
 
     /// The time of the latest restore point, up to the requested time, that has one of the topics.
+    /// A point's `cut_ms` is the time when all its offsets had been read.
     pub(super) fn point_ms(&self) -> Option<TimestampMs> {
         let first = |id: &TopicId| Some(self.past.states_from(*id, self.at).first()?.moment.cut_ms);
         self.contents.topics.keys().filter_map(first).filter(|point_ms| *point_ms <= self.at).max()
@@ -179,7 +181,8 @@ impl<'a> Timeline<'a> {
         }
     }
 
-    /// What the point `state` has saved of this partition, or the default without a point.
+    /// What the point `state` has saved of this partition, or the default without a point. The
+    /// result's `cut` is the partition's offsets at that point.
     fn saved_at(&self, state: Option<&TopicAtPoint>) -> Saved {
         state
             .map(|state| saved_partition(state, self.source.partition_id.partition))
@@ -218,7 +221,8 @@ impl<'a> Timeline<'a> {
     }
 
     /// The range in which records were compacted before their upload, after the point `before`. The
-    /// records are downloaded only if a later point has seen gaps, or is too old to tell.
+    /// records are downloaded only if a later point has recorded gaps in its upload, or was written
+    /// by a release that did not record them.
     async fn later_compacted_range(&self) -> Result<Option<Range<Offset>>, purlin_remote::Error> {
         let last_gaps_ms = self.before.and_then(|state| state.topic.gaps_ms);
         if self.later.iter().all(|state| !state.is_legacy && state.topic.gaps_ms == last_gaps_ms) {
@@ -340,8 +344,9 @@ impl<'a> Timeline<'a> {
         let Range { start, mut end } =
             base.cut.start..self.saved_at(window.last()).cut.end.max(base.cut.end);
 
-        // Each snapshot supplies only the offsets after the previous point. It must not stand in
-        // for a lost earlier snapshot, because compaction may have removed some of those records.
+        // Each snapshot supplies only the offsets after the previous point. If an earlier snapshot
+        // is lost, its offsets are reported as missing. A later snapshot may cover them too, but it
+        // was uploaded after more compaction, and may lack values of the requested time.
         let mut assembler = RangeAssembler::new(self.source, meter, start..end);
         let mut from = start;
         for saved in &saved_states {

@@ -6,8 +6,7 @@
 //! partition leader claims the share-partition to become its owner, and gets a fencing token.
 //!
 //! A *step* is a set of operations whose records are appended together. A range is *archiving*
-//! while its records are still to be copied to the dead-letter topic. A *hold* is an offset in a
-//! dead-letter partition: retention must keep the records from there on.
+//! while its records are still to be copied to the dead-letter topic.
 
 use super::api::{
     ClaimedState, DeadLetterMark, ExpiredCount, Holds, IndexPage, Key, ListedPartition, Operation,
@@ -36,8 +35,7 @@ const PACKED_BYTES_MAX: usize = 8 * 1024 * 1024;
 const SUMMARY_RANGES_MAX: usize = 1_024;
 /// A state with at most this many ranges is always written as a snapshot.
 const ALWAYS_SNAPSHOT_RANGES_MAX: usize = 16;
-/// A snapshot is forced after a number of updates that grows with the share-partition's ranges.
-/// These are the lower and upper bounds of that number.
+/// A snapshot is forced after `ranges.len() / 16` updates, clamped to these bounds.
 const UPDATES_PER_SNAPSHOT_BOUNDS: [usize; 2] = [64, 4_096];
 
 /// The token of a share-partition without an owner.
@@ -118,7 +116,8 @@ impl Batch {
 
 impl TopicState {
     /// The state of a partition without a record. One that was added later starts at 0, because
-    /// `latest` would skip its first records (KAFKA-20742).
+    /// `share.auto.offset.reset=latest` would skip the records written before the group's first
+    /// fetch from it (KAFKA-20742).
     fn initial_partition_state(&self, partition: PartitionIndex) -> SharePartitionState {
         SharePartitionState {
             token: NO_OWNER,
@@ -184,8 +183,8 @@ impl SharePartitionState {
         KeyLayout::of(key, 0).with(record::SNAPSHOT, &value)
     }
 
-    /// Lists up to `count` finished ranges. If there are more, one extra range stands for them, of
-    /// which only the length is exact.
+    /// Lists up to `count` finished ranges. If there are more, one extra range stands for all the
+    /// rest. It starts at the first of them, and its length is the sum of their lengths.
     fn finished_ranges(&self, count: usize) -> Vec<(Offset, Offset)> {
         let mut all = self.ranges.iter().filter(|range| range.state.is_finished());
         let mut listed: Vec<_> =
@@ -396,15 +395,16 @@ impl Store {
         Ok(Outcome::DueLetters(due.take_while(|range| range.first <= *offsets.end()).collect()))
     }
 
-    /// Stores the last token. This also makes a read linearizable without a lease, because a
-    /// deposed shard cannot commit the record.
+    /// Stores the last token. Reads call this too, although the token has not changed. A
+    /// coordinator that has lost the shard's leadership cannot commit the record, so it cannot
+    /// answer from outdated state.
     fn write_last_token(&self, batch: &mut Batch) {
         let value = Count { count: self.last_token, ..Default::default() };
         batch.push(KeyLayout::default().with(record::TOKENS, &value));
     }
 
     /// For each dead-letter partition, the lowest offset from which a new leader may still search
-    /// it.
+    /// it for records that were already copied. Retention must keep the records from there on.
     fn holds(&self) -> Holds {
         let mut holds = Holds::new();
         for stored in self.topics.values().flat_map(|topic| topic.partitions.values()) {

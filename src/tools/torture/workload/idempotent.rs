@@ -40,7 +40,8 @@ const GAPS_PERCENT: u64 = 4;
 /// the batch and lost it.
 pub(super) const DELIVERY_MAX: Duration = Duration::from_secs(20);
 
-/// The pause between batches, so that a partition still remembers those from before a fault.
+/// The pause between batches. Without it, the batches from before a fault would leave the
+/// `DEDUPLICATION_WINDOW` before they could be resent.
 const BATCH_PAUSE: Duration = Duration::from_millis(100);
 
 /// The result of one attempt to send a batch.

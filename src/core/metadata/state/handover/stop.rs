@@ -100,9 +100,9 @@ pub enum StopStep {
     Collect(Collection),
 }
 
-/// The last step of a stop, in which the node fetches the newest records from other leaders. Once
-/// it has stopped, those leaders can no longer hand over. The node may be elected in their absence
-/// when the cluster starts again.
+/// The last step of a stop, in which the node fetches the newest records from other leaders. When
+/// the whole cluster stops, those leaders stop later, and cannot hand over to this node any more.
+/// If the cluster then restarts without them, this node may be elected, and needs those records.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Collection {
     /// The partitions to fetch, as transfers to this node. Their logs are drained to it, but no
@@ -110,7 +110,8 @@ pub struct Collection {
     pub transfers: Vec<Transfer>,
     /// How long that may take.
     pub within_ms: u64,
-    /// Whether the metadata will show the stop as a crash, so that the peers must be notified.
+    /// Whether the node must announce its stop to the other nodes itself. That is needed if the
+    /// metadata does not show that it has left, because the stop would then look like a crash.
     pub must_announce: bool,
 }
 

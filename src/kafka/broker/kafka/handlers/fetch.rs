@@ -105,8 +105,10 @@ pub(in crate::kafka) async fn handle(
     ))
 }
 
-/// Tells a copier each topic's partition count. This must run after the records are read, so that
-/// no returned record was written while its topic had more partitions than reported.
+/// Tells a copier each topic's partition count. A mirror holds back batches with idempotency keys
+/// until its own topic has that many partitions. The count must be read after the records. If the
+/// topic grew in between, it would otherwise be lower than the count under which a returned record
+/// was written.
 fn add_partition_counts(broker: &Broker, rows: &mut [(PartitionKey, Row)]) {
     let image = broker.context.metadata.image();
     for ((topic, _), row) in rows.iter_mut().filter(|(_, row)| row.record_bytes() > 0) {

@@ -7,7 +7,8 @@
 //!
 //! Invariants:
 //! - A task is active on at most one member, and held at most once in a process.
-//! - A member commits only in its epoch, or for tasks that it has run since an older one.
+//! - A member's offset commit must carry its current epoch. An older epoch is accepted only for
+//!   tasks that the member has held since that epoch.
 //! - No task is assigned until all topics exist, with the right partition counts.
 //!
 //! A *shard* is the coordinator of one partition of `__consumer_offsets`. A *step* is its handling
@@ -216,8 +217,8 @@ impl Groups {
             }
         });
         let response = response.unwrap_or_else(|| {
-            // The member may have joined in a cluster that this one mirrored. This error makes it
-            // rejoin.
+            // The member may have joined its group in a mirror's source cluster, and then failed
+            // over to this one. UNKNOWN_MEMBER_ID makes it rejoin.
             if is_heartbeat && self.table.may_have_mirrored_members(topics, name) {
                 return Err(ErrorCode::UnknownMemberId.into());
             }

@@ -3,7 +3,8 @@
 //! compute the result.
 //!
 //! A prefilter runs without the jq process's limits, so this module bounds its work by a multiple
-//! of the record's size. It evaluates at least what jq would, and thus misses none of jq's errors.
+//! of the record's size. It evaluates every subexpression that jq would. Otherwise it could
+//! silently reject a record on which jq would report an error.
 
 use super::expression::{Expression, Needle, Step};
 use super::value::{Kind, Value};

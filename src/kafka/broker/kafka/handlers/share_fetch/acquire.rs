@@ -49,8 +49,9 @@ impl FetchKind {
     }
 
     /// Whether the fetch retries `error` itself, because Kafka's clients treat a coordinator's
-    /// error in a fetch as fatal. A fetch with receipts never retries. It could end with an empty
-    /// response, which must mean that there are no jobs.
+    /// error in a fetch as fatal. A fetch with receipts never retries. If its retries ran until the
+    /// deadline, the response would be empty, and the HTTP worker would conclude that there are no
+    /// jobs.
     fn retries(self, error: &Error) -> bool {
         matches!(
             (self, error),
@@ -69,7 +70,8 @@ pub(super) struct AcquireParams {
     pub(super) bytes_max: usize,
     pub(super) deadline: Instant,
     /// Whether the worker has no records from another fetch yet. Only then may it get a record that
-    /// is on its last delivery attempt.
+    /// is on its last delivery attempt. Such a record is sent alone, so that a failure on another
+    /// record cannot use up that attempt.
     pub(super) is_first: bool,
     pub(super) kind: FetchKind,
 }
