@@ -149,8 +149,9 @@ async fn backup_unboxed(
                 );
             }
         }
-        // If ACLs restrict the principal, the snapshot does not count as atomic, because commits
-        // that it cannot see may have overlapped the capture.
+        // A snapshot is *atomic* if no transaction committed while its end offsets were read. If
+        // ACLs restrict the principal, that cannot be known, because they may hide transactions
+        // from it.
         plan.atomic &= !is_restricted;
         if !options.without_access {
             plan.access = session.read_access().await?;
@@ -258,8 +259,9 @@ pub(super) async fn inherit(
         base.topics.into_iter().map(|topic| (topic.id, topic)).collect_tree();
     for topic in &mut plan.topics {
         let Some(saved) = saved.remove(&topic.id) else { continue };
-        // If `delete.retention.ms` was raised since `base`, tombstones may have expired under the
-        // old value. The saved read time is therefore moved back by the difference.
+        // If `read_ms` is too long ago for the topic's `delete.retention.ms`, a tombstone for a
+        // saved record may have expired unread. If that setting was raised since `base`, tombstones
+        // may have expired under the old, shorter value, so `read_ms` is moved back by `raised_ms`.
         let raised_ms = topic.delete_retention_ms.saturating_sub(saved.delete_retention_ms).max(0);
         for ((index, partition), mut old) in (0..).zip(&mut topic.partitions).zip(saved.partitions)
         {

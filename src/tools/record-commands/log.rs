@@ -78,7 +78,8 @@ pub fn run(command: LogCommand) -> Result<(), Failure> {
     let mut out = BufWriter::with_capacity(limits::CLI_WRITE_BUFFER_BYTES, io::stdout().lock());
     let result = dump_all(&args, &mut out);
     let flushed = out.flush();
-    // Taking the writer apart discards unwritten bytes, which a drop would try to write again.
+    // If the flush has failed, dropping the `BufWriter` would try to write its bytes again.
+    // `into_parts` discards them instead.
     let _ = out.into_parts();
     let problems = result?;
     flushed?;

@@ -246,7 +246,8 @@ impl Service {
                 Ok(ControlResponse::Registered { outcome, applied_count })
             }
             ControlCall::Admit(admission) => self.admit(admission).await,
-            // The caller waits until this node has adjusted its replicas to that many entries.
+            // The response waits until this node's replicas reflect the first `applied_count`
+            // metadata entries.
             ControlCall::TakenUp { applied_count } => {
                 let reconciled = self.proposer.publisher.wait_reconciled(applied_count);
                 let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
@@ -270,8 +271,9 @@ impl Service {
         let leaving = heartbeat.wants_shutdown;
         let response = self.call_event_loop(|reply| Message::Heartbeat(heartbeat, reply)).await?;
         // Before it answers "not fenced", the controller confirms with a majority that it still
-        // leads. If it is isolated, its successor may have fenced the brokers that still reach it.
-        // A stopping broker that has handed over its partitions needs no such check.
+        // leads. If it is cut off from the majority, a new controller may have fenced this broker,
+        // which would go on serving as if it were not fenced. A stopping broker that has handed
+        // over its partitions needs no such check.
         if let BrokerHeartbeatResponse::Known { fenced: false, may_stop } = response
             && is_remote
             && !(leaving && may_stop)

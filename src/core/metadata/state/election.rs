@@ -260,9 +260,9 @@ impl Election<'_> {
     }
 
     /// Completes a reassignment once all added replicas are in sync, and enough of the target
-    /// replicas are. The target needs at least `min.insync.replicas` members in sync. It also needs
-    /// as many in sync as the original replicas have, or all its members if it is smaller than
-    /// that. Any other target replica may be down.
+    /// replicas are. The target needs at least `min.insync.replicas` members in sync, and at least
+    /// `min(original_in_sync, target.len())`. So a move from replicas 1, 2, 3 to 1, 2, 4 can
+    /// complete while 2 is down, because two replicas are in sync both before and after it.
     pub(super) fn complete_reassignment(&self, partition: &mut Partition) {
         if !partition.is_reassigning() {
             return;
@@ -310,7 +310,8 @@ impl Election<'_> {
     fn retains(&self, partition: &Partition, before: &Partition) -> bool {
         self.statuses.elr_retains_stopped
             && 2 * partition.isr.len() <= partition.replicas.len()
-            // An ELR that formed below the minimum is cleared as usual.
+            // If the ISR was below its minimum until now, the ELR is cleared as usual. Replicas are
+            // retained only if the ISR had its minimum when they stopped.
             && before.isr.len() >= self.insync_min(partition)
             && before.replicas.len() == partition.replicas.len()
             && !partition.is_reassigning()
@@ -379,9 +380,9 @@ pub(super) fn in_order_of(replicas: &[NodeId], members: &[NodeId]) -> Vec<NodeId
 }
 
 /// How many in-sync replicas an acknowledgement needs: `min.insync.replicas`, but never more than
-/// there are replicas (KIP-966). The default is 2 for three or more replicas, and otherwise 1. A
-/// reassignment counts with the smaller of the original and the target replicas, because those that
-/// are being added cannot be in sync yet.
+/// there are replicas (KIP-966). The default is 2 for three or more replicas, and otherwise 1.
+/// During a reassignment, the number of replicas is that of the original set or of the target,
+/// whichever is smaller, because those that are being added cannot be in sync yet.
 pub(super) fn insync_min(configured: Option<i32>, partition: &Partition) -> usize {
     let all = partition.replicas.len();
     let replicas = all.saturating_sub(partition.adding.len().max(partition.removing.len()));

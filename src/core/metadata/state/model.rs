@@ -53,7 +53,8 @@ pub struct State {
     /// The ids of recently deleted topics.
     pub(super) deletions: super::deletions::Deletions,
     /// The leader epochs at which new topics start. A new topic starts above the epochs of any
-    /// deleted topic that had the same name.
+    /// deleted topic that had the same name, because clients remember epochs by name, and ignore
+    /// metadata with a lower one.
     pub(super) first_epochs: super::first_epochs::FirstEpochs,
     /// The nodes that came back with committed Raft entries that the rest of the cluster has lost.
     pub(super) diverged: BTreeSet<NodeId>,

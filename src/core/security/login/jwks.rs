@@ -228,8 +228,9 @@ fn check_issuer_and_audience(settings: &TokenSettings, claims: &Value) -> Result
     Ok(())
 }
 
-/// Checks the token's time claims, and returns how long it stays valid. The allowed clock skew is
-/// added only once the token has expired.
+/// Checks the token's time claims, and returns how long it stays valid. That is the time until
+/// `exp`. A token that is already past `exp` is still accepted until `exp + clock_skew_s`, and
+/// stays valid until then.
 fn time_left_ms(settings: &TokenSettings, claims: &Value, now_ms: i64) -> Result<u64, Rejection> {
     let time_ms = |claim: &str| match &claims[claim] {
         Value::Null => Ok(None),

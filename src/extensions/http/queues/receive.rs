@@ -1,9 +1,8 @@
 //! `POST /v1/queues/GROUP/receive`, which locks jobs and returns them. A job is a record of a share
 //! group, and comes with a receipt by which the client later acknowledges it.
 //!
-//! `wait` is the request's parameter that says how long to wait for jobs. A *target* is a leader
-//! with the partitions of the topic that it leads. An *acquisition* is the jobs that one leader has
-//! locked. The *wait queue* is shared by the requests that wait for jobs of one group and topic.
+//! `wait` is the request's parameter that says how long to wait for jobs. The *wait queue* is
+//! shared by the requests that wait for jobs of one group and topic.
 
 use super::acquisition::{AcquireLimits, Acquisition, Locks};
 use super::named_consumers::{self, LatestReceive};
@@ -54,7 +53,8 @@ struct Receiver<'a> {
     rights: [(Operation, Resource<'a>); 2],
 }
 
-/// At least one job, and the memory for them.
+/// At least one job, and the memory for them. Each `Acquisition` has the jobs that one leader has
+/// locked.
 struct AcquiredJobs {
     acquisitions: Vec<Acquisition>,
     memory: Reservation,
@@ -84,8 +84,9 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
     }
     let session = call.session().await?;
     let receiver = Receiver { call: &call, session: &session, group, topic, limit, rights };
-    // The requests of a named consumer all run on the group's coordinator, so that a newer one can
-    // end the one before it.
+    // The requests that give a name in `consumer` all run on the group's coordinator, so that a
+    // newer one with that name can end the one before it. A proxy may keep a dead worker's request
+    // open, and that request would lock jobs that nobody gets.
     let Some(name) = consumer else { return receiver.serve(wait, decodes).await };
     let node = coordinator(&session, group, COORDINATOR_WAIT).await?;
     if node != call.host().node_id() {
@@ -167,8 +168,9 @@ impl Receiver<'_> {
         ))
     }
 
-    /// Acquires jobs from `only_target`, or else from each leader in turn. A leader's error is
-    /// returned only if no job was acquired.
+    /// Acquires jobs from `only_target`, or else from each leader in turn. A *target* is a leader
+    /// with the partitions of the topic that it leads. A leader's error is returned only if no job
+    /// was acquired.
     async fn acquire(
         &self,
         only_target: Option<LeaderPartitions>,

@@ -24,8 +24,9 @@ const CONFIG_SOURCE_DEFAULT: i8 = 5;
 
 const ACL_GROUPS: &str = purlin_settings::broker::ACL_GROUPS_ENABLE.name;
 const CONFLUENT_BYTES: &str = purlin_settings::broker::HTTP_CONFLUENT_BYTES_ENABLE.name;
-/// An upgrade stores some old defaults as configs. This setting lists those that no user has set
-/// since.
+/// If a release changes a default, an upgrade stores the old default as a config, so that the
+/// cluster behaves as before. This setting lists the configs that were stored in this way, and that
+/// no user has set since.
 const PRESERVED_DEFAULTS: &str = purlin_settings::broker::KEPT_SETTINGS.name;
 const AUTHORIZER: &str = "authorizer.class.name";
 const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
@@ -139,8 +140,8 @@ struct Value {
     text: String,
     /// Whether someone chose the value, as opposed to a default.
     is_set: bool,
-    /// Whether `text` is a guess. Kafka shows that its authoriser's settings are set, but not to
-    /// what.
+    /// Whether `text` is a guess. Kafka lists `allow.everyone.if.no.acl.found` if it is set, but
+    /// hides its value. It is then taken to be true, since false is the default.
     is_guessed: bool,
 }
 

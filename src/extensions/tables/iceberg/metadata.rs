@@ -16,8 +16,9 @@ use std::sync::Arc;
 pub(super) const MAIN: &str = "main";
 
 /// The key in a snapshot's summary that holds the time on the writer's clock. Timestamps in a
-/// table's history must not go back, so a snapshot's timestamp can be much later than that time.
-/// Only then is the key set.
+/// table's history must not go back. So after a commit by a writer whose clock was ahead, the next
+/// snapshots get timestamps that are much later than their real time. Only such snapshots have this
+/// key.
 pub(super) const CLOCK_KEY: &str = "purlin.clock-ms";
 
 /// The end of an error message, before which the caller puts the table's name.
@@ -285,8 +286,9 @@ impl Metadata {
         main
     }
 
-    /// The time of the next commit. Readers refuse a history that goes back, and time travel needs
-    /// distinct times.
+    /// The timestamp for the next commit. It is never before the last update, because readers
+    /// refuse a history whose times go back. It is after the current snapshot's, so that a query as
+    /// of a time can tell the two apart.
     pub(super) fn next_time_ms(&self, now_ms: i64) -> i64 {
         let last_ms = self.current().map_or(0, |snapshot| snapshot.timestamp_ms.saturating_add(1));
         now_ms.max(last_ms).max(self.updated_ms())

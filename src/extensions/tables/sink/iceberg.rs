@@ -2,7 +2,7 @@
 //!
 //! An instance is one run of the pipeline. It *claims* the table before it writes, and so fences
 //! the earlier instances. *Upkeep* is the maintenance between commits: merging files, and expiring
-//! snapshots. A *bookmark* is the sink's position in one partition, and an *advance* moves it.
+//! snapshots.
 
 use super::alterations::TruncationStatus;
 use super::mapper::{Mapper, values_have_schemas};
@@ -185,8 +185,8 @@ struct Writer {
     mapper: Mapper,
     /// The table. It is `None` until a record supplies the columns with which to create it.
     table: Option<Table>,
-    /// The offsets that were reached while the table did not exist, because no record had given a
-    /// row. The table's first commit stores them.
+    /// The *bookmarks*, the sink's positions in its partitions, that were reached while the table
+    /// did not exist, because no record had given a row. The table's first commit stores them.
     uncommitted_bookmarks: BTreeMap<Partition, Bookmark>,
     /// The data files that are being written for the next commit.
     files: OpenFiles,
@@ -381,10 +381,11 @@ impl Sink for Writer {
             }
             let mut has_more = false;
             if self.settings.policy.maintains {
-                // A failure may have left uncommitted files (orphans). Upkeep can delete them only
-                // after the writer has started a new epoch, which adds a snapshot to the table. The
-                // new epoch therefore waits until a commit shows that the outage is over, or until
-                // the last upkeep.
+                // A failure may have left uncommitted files (orphans). Each file belongs to an
+                // epoch of the writer, and upkeep deletes only the orphans of earlier epochs.
+                // Starting a new epoch adds a snapshot to the table, so the writer does not start
+                // one after each failure. It waits until a commit shows that the outage is over, or
+                // until the last upkeep.
                 if has_committed || is_last {
                     table.end_epoch_if_orphans_possible().await?;
                 }

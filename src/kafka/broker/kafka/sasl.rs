@@ -419,7 +419,8 @@ impl<'a> LoginGate<'a> {
             _ => return Some(step),
         };
         // The throttle applies before the check, so a correct password waits as long as a wrong
-        // one. The permit keeps parallel guesses from all passing before the first is counted.
+        // one. The permit is held until the outcome is counted. Without it, any number of parallel
+        // guesses could pass the throttle before the first had failed.
         let permit = loop {
             let permit = Arc::clone(&port.checks).acquire_owned().await.ok()?;
             if throttled_user.as_ref().is_none_or(|user| port.guesses.admit(peer, user)) {
@@ -428,9 +429,9 @@ impl<'a> LoginGate<'a> {
             drop(permit);
             sleep(Duration::from_millis(LOGIN_FAILURE_INTERVAL_MS / 2)).await;
         };
-        // Tokens are checked against the system clock unless the node's clock is trusted. The
-        // node's clock follows its peers, so a single peer that is ahead would make it reject every
-        // token.
+        // Tokens are checked against the system clock unless the node's clock is trusted. While it
+        // is not trusted, the node's clock may follow a single peer whose clock is ahead, and every
+        // token would then seem to have expired.
         let clock = &*self.context.clock;
         let now = if clock.is_trusted() { clock.now() } else { SystemClock.now() };
         let tokens = sasl.tokens.clone();

@@ -177,7 +177,8 @@ impl Snapshot {
         let index = usize::try_from(partition).unwrap_or(usize::MAX);
         let Some(old) = info.partitions.get(index) else { return false };
         if old.leader_epoch == epoch && old.leader == Some(leader) {
-            // The response for another batch has already reported this leader.
+            // The leader is known already, as when several batches were sent to the old leader, and
+            // the response to each names the new one.
             return self.brokers.contains_key(&leader);
         }
         if leader == NodeId::NONE || epoch <= old.leader_epoch {

@@ -9,7 +9,8 @@
 //! The highest epoch alone does not decide: a leader can commit records of an earlier epoch, so a
 //! replica outside the ELR may hold a newer epoch that was never committed. So may a replica whose
 //! disk was rolled back. When a leader commits records of an earlier epoch, the metadata stores a
-//! [`Commit`]. That exposes such a log.
+//! [`Commit`]. A log with such an uncommitted epoch lacks the records that the `Commit` names, and
+//! is therefore not trusted.
 //!
 //! A report *confirms* the chosen log if it shows no records that the log lacks. A replica is
 //! *retained* if it stays in the ELR after a controlled shutdown although the ISR still has its
@@ -190,10 +191,13 @@ impl<'a> ElectionInputs<'a> {
         }
         self.reported.iter().any(|other| {
             let committed = other.log.high_watermark;
-            // A stale replica's high watermark may predate an unclean election.
+            // The high watermark of `other` counts only if `other` is current. An unclean election
+            // since may have given up the records below it, and `candidate` then rightly lacks
+            // them.
             let current = self.claims_completeness(other)
                 || other.log.epoch_before(committed) >= candidate.log.last_epoch();
-            // A corrupt range may hide the start of an epoch, so only its length is evidence.
+            // If `other` has a corrupt range, that may hide the start of an epoch. Its epochs are
+            // then not compared, and `candidate` only has to reach its high watermark.
             let lacks = match other.log.corrupt {
                 0 => !candidate.log.contains(other.log, committed),
                 _ => candidate.log.end < committed,
@@ -241,7 +245,9 @@ impl<'a> ElectionInputs<'a> {
                 .filter(|candidate| {
                     candidate.log.covers(base.log) && candidate.log.corrupt <= base.log.corrupt
                 })
-                // An emptied log has no epoch to compare, so any longer one seems to cover it.
+                // If retention has emptied `base`, it has no epoch to compare, so any longer log
+                // seems to cover it, even a diverged one. A candidate must then be trusted itself,
+                // or start at or after the end of `base`.
                 .filter(|candidate| {
                     !base.log.epochs.is_empty()
                         || candidate.log.start >= base.log.end
@@ -304,10 +310,12 @@ impl<'a> ElectionInputs<'a> {
 
     /// Whether a clean stop shows that `leader` has every acknowledged record.
     ///
-    /// Nothing is committed without an ELR member, but a leader can acknowledge `acks=1` after a
-    /// member has left the ISR. The leader stops doing so if that member's stop leaves it with a
-    /// minority of the replicas. With a minimum ISR of one, the ELR members left the ISR together
-    /// with the leader, or were retained.
+    /// An ELR member that stopped cleanly has every committed record. But the last leader may have
+    /// acknowledged `acks=1` writes after that member left the ISR. That is ruled out in three
+    /// cases. The member was itself the last leader. Or a majority of the replicas is present,
+    /// because a leader stops acknowledging once a member's stop leaves it with a minority. Or the
+    /// minimum ISR is one, so that the ELR members left the ISR together with the leader, or were
+    /// retained.
     fn is_proven_by_clean_stop(&self, leader: Candidate<'_>) -> bool {
         let Partition { replicas, elr, leader_last_known, .. } = self.partition;
         let no_later_acks = self.policy.insync_min == 1
@@ -353,8 +361,9 @@ impl<'a> ElectionInputs<'a> {
     fn choice(&self, leader: Candidate<'_>, wait: Wait, risk: Option<Risk>) -> Choice {
         let mut absent: Vec<NodeId> = self.absent_replicas().collect();
         if risk.is_some() {
-            // Offline replicas on running nodes are listed as absent too, so that they save what
-            // they truncate when they return.
+            // Offline replicas on running nodes are listed as absent too, because an absent replica
+            // saves the records that it has to truncate when it returns. They may be the
+            // acknowledged records that this election loses.
             absent.extend(
                 self.awaited_on_running_nodes().filter(|id| self.partition.offline.contains(id)),
             );
@@ -367,7 +376,9 @@ impl<'a> ElectionInputs<'a> {
 /// preferred leader if it is present.
 fn most_complete<'a>(candidates: impl Iterator<Item = Candidate<'a>>) -> Option<Candidate<'a>> {
     let all: Vec<_> = candidates.collect();
-    // A log that retention has emptied has no epoch, yet it extends an older copy.
+    // A log that another one extends is ruled out first. A log that retention has emptied has no
+    // epoch, so the ranking by epoch would otherwise put it below a shorter log that still has
+    // records.
     let is_extended_by_another = |log: &LogReport| {
         all.iter().any(|candidate| candidate.log.end > log.end && candidate.log.covers(log))
     };

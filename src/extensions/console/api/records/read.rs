@@ -16,8 +16,9 @@ use std::sync::Arc;
 /// Bytes of one partition in one fetch.
 const FETCH_PARTITION_BYTES: usize = 128 * 1024;
 
-/// Compaction and aborted transactions leave gaps, so a backward read may have to look further.
-/// Each round looks this many times as far.
+/// Compaction and aborted transactions leave gaps, so a backward read may have to look further. The
+/// first round reads the last `limit` offsets, and each further round multiplies that span by this
+/// factor: with a limit of 50, the spans are 50, 400, 3200 and so on.
 const WIDENING_FACTOR: i64 = 8;
 /// The most rounds of a backward read.
 const ROUNDS_MAX: u32 = 6;

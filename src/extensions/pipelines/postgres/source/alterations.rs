@@ -5,9 +5,8 @@
 //! A stale table's changes are still published, until a new copy replaces its rows.
 //!
 //! A *copy* is a snapshot of all rows of a table, sent to the topic. A `label` is a table's name as
-//! `schema.table`. *Positions* are the key-value entries in which the source stores its progress.
-//! The WAL omits some changes to a table's partitions, such as attaching one, so those are
-//! *unverified* until the source has queried the partitions' rows.
+//! `schema.table`. The WAL omits some changes to a table's partitions, such as attaching one, so
+//! those are *unverified* until the source has queried the partitions' rows.
 
 use super::definition::Definition;
 use super::position::Lsn;
@@ -21,8 +20,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The prefix of an entry's position key, before `schema.table`. Each entry has its own key, since
-/// entries seldom change.
+/// The source stores its progress as key-value pairs, its *positions*. This is the prefix of an
+/// entry's key there, before `schema.table`. Each entry has its own key, so that it is written only
+/// when it changes, which is seldom.
 pub(crate) const DEFINITION_PREFIX: &str = "table:";
 
 /// The setting `on_alter`: what to do when an alteration has made the published rows wrong.
@@ -49,7 +49,8 @@ struct Entry {
     history: Alteration,
     /// Whether an alteration has ever made a new copy necessary.
     was_altered: bool,
-    /// Whether an alteration was ignored since the last copy began.
+    /// Whether the source has gone on without a new copy after an alteration, because `on_alter` is
+    /// `ignore`, since the last copy began.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     has_ignored: bool,
     /// Whether the published rows may be wrong, so that the table needs a new copy.
@@ -124,8 +125,8 @@ impl Alterations {
     ) -> BTreeMap<String, Option<String>> {
         let entry = self.0.get(label).filter(|entry| entry.has_ignored || !entry.was_altered);
         let mut gone = entry.map(|entry| entry.history.gone.clone()).unwrap_or_default();
-        // Names that the rows still have are left out, since changes from before the alteration
-        // have the old columns.
+        // The stream may still be at changes from before the alteration, whose `columns` have the
+        // old names. Those names must not be reported as gone yet.
         gone.retain(|name, _| columns.column(name).is_none());
         gone
     }
@@ -250,8 +251,8 @@ impl Alterations {
     }
 
     /// Compares a table's stored definition with `now`, its definition in PostgreSQL's catalog.
-    /// Returns the cause if it has become stale. All transactions before `horizon` had ended at the
-    /// last comparison.
+    /// Returns the cause if it has become stale. `horizon` is a transaction id: all transactions
+    /// below it had ended at the last comparison.
     pub(super) fn compare_with_catalog(
         &mut self,
         label: &str,

@@ -189,8 +189,8 @@ impl<'a> Batch<'a> {
     fn add(&mut self, record: &'a Record, message: &Message<'a>) -> Result<(), String> {
         match (&message.source_table, &self.new_changes.state.source) {
             (Some(name), Some(source)) if name.is(source) => {}
-            // Tombstones bypass filters, so those of other tables are to be expected, and are
-            // ignored.
+            // A pipeline's filter that drops the records of other tables lets their tombstones
+            // through, so such a tombstone is ignored, and is not a bad record.
             (Some(_), _) if record.value.is_none() => return Ok(()),
             (Some(name), Some(source)) => {
                 return Err(format!(
@@ -240,8 +240,10 @@ impl<'a> Batch<'a> {
         Ok(())
     }
 
-    /// How many digits after the point the numbers in the record's key are spelled with. It is
-    /// empty if the settings accept keys that differ only in that spelling.
+    /// How many digits after the point the numbers in the record's key have. The keys 1.0 and 1.00
+    /// name the same row but hash to different partitions, so a deletion of one could arrive after
+    /// a newer row of the other, and remove it. These counts let the sink refuse such a deletion.
+    /// They are empty if the settings accept that risk.
     fn scales(&self, record: &Record) -> Scales {
         if self.mapper.options().dialect.accepts_respelled_keys {
             return Scales::default();

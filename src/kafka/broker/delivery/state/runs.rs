@@ -1,10 +1,8 @@
 //! Keeps the state of a share-partition's *active* records as *runs*, which are ranges of records
-//! in the same state. A record that must *wait*, such as for a delay or for its key, is moved to a
+//! in the same state. A record that must wait, such as for a delay or for its key, is moved to a
 //! separate set. It is not active until it is moved back.
 //!
-//! A *job* is a record to deliver, and the *store* is the share coordinator. An HTTP caller has no
-//! share session, so it locks records under a random id (the *holder*), and gets a *receipt* for
-//! each. A lock is *inherited* if an earlier leader granted it.
+//! A *job* is a record to deliver, and the *store* is the share coordinator.
 
 use super::keys::KeyHash;
 use super::{len, overlap};
@@ -20,7 +18,9 @@ const UNSTORED_RANGES_MAX: usize = 8_000;
 /// The retry time of a record that need not wait.
 pub(super) const NO_BACKOFF: i64 = i64::MIN;
 
-/// The `session` values of a receipt's lock: granted by this leader, or by an earlier one.
+/// An HTTP caller has no share session, so it locks records under a random id (the *holder*), and
+/// gets a *receipt* for each. These are the `session` values of such a lock: granted by this
+/// leader, or *inherited* from an earlier one.
 const RECEIPT_SESSION: u64 = u64::MAX;
 const INHERITED_RECEIPT_SESSION: u64 = u64::MAX - 1;
 
@@ -59,7 +59,8 @@ impl Lock {
         matches!(self.owner.session, 0 | INHERITED_RECEIPT_SESSION)
     }
 
-    /// Whether `owner` holds this lock. An inherited lock matches any session of its member.
+    /// Whether `owner` holds this lock. A lock that an earlier leader granted matches any session
+    /// of its member, because the member has opened a new session with this leader.
     pub(super) fn is_held_by(&self, owner: Owner) -> bool {
         self.owner == owner
             || (self.is_inherited()
@@ -234,8 +235,9 @@ impl Run {
         }
     }
 
-    /// Whether the run's lock is written to the store, so that later leaders respect it. Other
-    /// locks are not stored, as in Kafka.
+    /// Whether the run's lock is written to the store, so that later leaders respect it. That holds
+    /// for an HTTP caller's lock, the lock of a record with an ordered key, and an inherited lock.
+    /// Other locks are not stored, as in Kafka.
     pub(super) fn stores_lock(&self) -> bool {
         self.lock().is_some_and(|lock| {
             lock.owner.is_receipt() || self.key.is_some() || lock.is_inherited()
@@ -335,8 +337,9 @@ impl Runs {
         &self.list[self.indexes(offsets)]
     }
 
-    /// The active records within `offsets` that may be delivered now. With `skips_retries_and_next_of_key`, those
-    /// for which `Readiness::is_retry_or_next_of_key` holds are left out.
+    /// The active records within `offsets` that may be delivered now. With
+    /// `skips_retries_and_next_of_key`, the records for which `Readiness::is_retry_or_next_of_key`
+    /// holds are left out.
     pub(super) fn ready(
         &self,
         offsets: Range<Offset>,

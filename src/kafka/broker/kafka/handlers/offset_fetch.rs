@@ -132,8 +132,9 @@ fn failed_group_result(
         .filter(|_| is_transient && version >= UNSTABLE_SINCE && rows <= PARTITIONS_MAX);
     let row = |partition_index| OffsetFetchPartitionResult {
         partition_index,
-        // If its assignment has changed meanwhile, librdkafka starts from this value, which makes
-        // it fetch the committed offset. With -1 it would apply `auto.offset.reset`.
+        // If the consumer's assignment has changed since it sent the request, librdkafka uses the
+        // row's offset despite the error. This value makes it ask for the committed offset again.
+        // With -1 it would apply `auto.offset.reset`.
         committed_offset: OFFSET_TO_BE_FETCHED,
         committed_leader_epoch: LeaderEpoch::NONE,
         metadata: Some(Str::EMPTY),

@@ -73,7 +73,8 @@ struct Matching<'a> {
     loads: Vec<usize>,
     /// For each holder, the stages whose share is rounded up.
     rounded_up_stages: Vec<BTreeSet<usize>>,
-    /// How many more holders may have their share of all tasks rounded up.
+    /// How many more holders may have their share of all tasks rounded up. With 10 tasks and 3
+    /// holders of equal weight, each gets 3, and one may get a fourth.
     total_roundups_left: usize,
 }
 
@@ -181,8 +182,9 @@ impl<'a> Matching<'a> {
                         continue;
                     }
                     replaced_by.insert(other, (stage, holder));
-                    // Stages whose extra task this holder does not run now are tried first, because
-                    // passing such a task on causes no further move.
+                    // Stages whose extra task this holder does not run now are tried first. Such a
+                    // task has to move anyway, while passing on a task that it runs would move one
+                    // more task.
                     let running = self
                         .affinities
                         .get(&(other, holder))
