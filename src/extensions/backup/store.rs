@@ -81,8 +81,9 @@ impl Store {
         }
     }
 
-    /// Opens an existing backup. A bucket or read-only storage is not locked: files are immutable
-    /// and checksummed, so a concurrent backup can only cause an error.
+    /// Opens an existing backup. A bucket or read-only storage is not locked, so a backup that runs
+    /// meanwhile may delete files that this reader needs. The read then fails, but cannot return
+    /// wrong records, because the files are immutable and have checksums.
     pub async fn open_for_reading(&mut self) -> Result<(), Error> {
         if !self.exists(INDEX).await? && !self.exists(SNAPSHOTS).await? {
             return Err(Error::refused(

@@ -164,13 +164,14 @@ struct Responses {
 
 impl Responses {
     async fn gather(admin: &Admin) -> Result<Self, Failure> {
-        // This request comes first, because the client may have reached a read-only node that is
-        // cut off from the quorum. The request then switches it to the majority's nodes, if there
-        // are any.
+        // The result of `all_topics` is not needed. The client may have reached a read-only node
+        // that is cut off from the quorum, and this Metadata request makes it switch to a node that
+        // has the quorum, if there is one. The requests below then get current responses.
         admin.all_topics().await?;
         let brokers = admin.describe_cluster().await?.brokers;
         let mut requested = brokers.clone();
-        // A fenced node is skipped if a live node has taken over its address and would respond.
+        // A fenced node is skipped if a live node has taken over its address and would respond in
+        // its place, which would make the fenced node seem reachable.
         requested.retain(|broker| !is_superseded(broker, &brokers));
         let describing = timeout(DESCRIBE_TIMEOUT, admin.describe_quorum());
         let (description, reports) = tokio::join!(describing, admin.nodes().reports(&requested));

@@ -67,7 +67,8 @@ pub(crate) struct RelayRequest {
     pub(crate) target: NodeId,
     /// Whether the connection carries bulk traffic, such as replicated records.
     pub(crate) is_bulk: bool,
-    /// How many more nodes may relay it. Routes can form a loop for a moment.
+    /// How many more nodes may relay it. While nodes update their routes, those can form a loop, in
+    /// which the connection would otherwise be passed on without end.
     relays_left: u8,
 }
 

@@ -149,7 +149,9 @@ impl Log {
         let Some(CorruptRange { from, upto, kind }) = self.corrupt_ranges().missing_tail() else {
             return Ok(());
         };
-        // A suspect tail may be only unacknowledged writes that a power loss has torn.
+        // `Suspect` means that nothing shows that the tail was ever durable. It may be just
+        // unacknowledged writes that a power loss has torn, so no loss is recorded, and its offsets
+        // are used again.
         if kind == CorruptionKind::Suspect {
             return self.corruption_marks().forget_missing_tail();
         }

@@ -138,8 +138,9 @@ pub(super) struct Position {
     /// Whether the file was moved away and has been read to its end.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_closed: bool,
-    /// Whether a copy of this file has taken over its position. The copy has the lines before the
-    /// offset, so this file's disappearance is no loss unless it has unread bytes.
+    /// Whether a program such as `rsync` or an editor has replaced this file by a copy, which has
+    /// taken over its position. The copy has the lines before the offset, so this file's
+    /// disappearance is no loss unless it has unread bytes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_replaced: bool,
 }

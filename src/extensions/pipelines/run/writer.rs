@@ -110,8 +110,9 @@ fn broadcast_partitions(
 ) -> Option<Range<i32>> {
     let all = 0..count as i32;
     let transform = attempt.runner.pipeline.transform.as_ref();
-    // If a transform sets the value, the key alone does not identify a truncation, because the
-    // transform may have turned the event into a row with the same key.
+    // `is_raw_truncation_copy` recognises an encoded truncation by its key alone. That is unsafe if
+    // a transform sets the value, because it may have turned the truncation into an ordinary row
+    // and kept the key.
     let is_truncation = match transform.is_some_and(Program::sets_value) {
         true => is_truncation_copy,
         false => is_raw_truncation_copy,
@@ -119,8 +120,9 @@ fn broadcast_partitions(
     let Some((topic, index)) = record.origin.partition().filter(|_| is_truncation(record)) else {
         return record.broadcast.then_some(all);
     };
-    // Each source partition has its own copy of the truncation. If keys keep their partition
-    // numbers, each copy goes only to the partition with the same number.
+    // The source topic has the truncation once in each partition. If the target has as many
+    // partitions and no transform sets the key, every key stays in the partition with the same
+    // number, so each of those truncations goes only there.
     let sets_key = transform.is_some_and(Program::sets_key);
     let is_alike =
         attempt.cluster.topic(topic).is_some_and(|metadata| metadata.partitions.len() == count);
@@ -183,7 +185,8 @@ impl Writer {
                 stop = Some(error);
             }
             stop = attempt.runner.stop_at_fault(&mut output, input).or(stop);
-            // This tracks runs of consecutive dead letters, and warns about a long one.
+            // This counts how many records in a row have become dead letters, and warns if they are
+            // many.
             attempt.runner.count_runs(&output);
             for record in output {
                 if record.fault.is_some() {
@@ -240,8 +243,9 @@ impl Writer {
             let bytes_left = bytes_left - record.key.as_ref().map_or(0, Bytes::len);
             record.value.iter_mut().for_each(|value| value.truncate(bytes_left));
         }
-        // The delay header is renamed, because the dead-letter topic could refuse the same delay
-        // for which the record failed.
+        // The header that delays a record's delivery is renamed, so that brokers ignore it. The
+        // record may be bad because the sink's topic refuses that delay, and the dead-letter topic
+        // could refuse it too.
         for delay in record.headers.iter_mut().filter(|header| header.key == DELIVER_AT) {
             delay.key = "purlin.deliver-at".into();
         }
@@ -364,8 +368,9 @@ impl<'a> Targets<'a> {
         Ok(())
     }
 
-    /// Refreshes the partition counts, so that added partitions are used. A pipeline that reads
-    /// these topics in key order expects producers to notice an addition soon.
+    /// Refreshes the partition counts, so that added partitions are used. Until then, this writer
+    /// sends keys to their old partitions. A pipeline that reads these topics in key order has to
+    /// put such records back in order, and looks ahead for them only for a while after an addition.
     async fn refresh_partition_counts(&mut self, cluster: &Cluster) {
         let names = self.fixed.iter().chain(self.by_table.values()).map(|topic| &*topic.name);
         best_effort(cluster.refresh(Some(&Vec::from_iter(names)))).await;

@@ -6,9 +6,7 @@
 //! throttle, encode, charge the memory.
 //!
 //! The response of an `estimated` row reserves its memory before it is built, and that of a
-//! `measured` row afterwards. The flag `audited` writes the request to the audit log. The flag
-//! `carrier` means that the request can carry one of Purlin's own commands in a tagged field. The
-//! flag `no_throttle_field` marks a response that cannot report a throttle time.
+//! `measured` row afterwards.
 
 use std::sync::Arc;
 
@@ -61,7 +59,11 @@ static COMMANDS: &[Command] = commands! {
     ListPartitionReassignments, tags::REBALANCE_TAG, Observer, WithCarrier => commands::rebalance_query;
 };
 
-/// Passes the table of APIs to the macro `$with`.
+/// Passes the table of APIs to the macro `$with`. A row may end with these flags:
+///
+/// - `audited` writes the request to the audit log.
+/// - `carrier` means that the request can carry one of Purlin's own commands in a tagged field.
+/// - `no_throttle_field` marks a response that cannot report a throttle time.
 macro_rules! apis {
     ($with:ident) => { $with! {
         // Produce and these handlers check Write or Read for each topic, and charge its bytes. They

@@ -223,8 +223,10 @@ impl TxnShard {
         self.timers.insert((due_ms, id));
     }
 
-    /// Deletes an unused id whose timer has fired, or sets the timer again. The timer came from
-    /// this node's setting and from its wall clock at the time, and either may have been wrong.
+    /// Deletes an unused id whose timer has fired, or sets the timer again. The timer may have
+    /// fired too early. It was computed from this node's `transactional.id.expiration.ms`, while
+    /// another node may have a longer one, and from this node's wall clock, which may have been
+    /// ahead.
     fn expire(&mut self, step: &mut Step, (due_ms, id): (i64, Str)) {
         self.timers.remove(&(due_ms, id.clone()));
         let Some(txn_entry) = self.ids.get_mut(&id) else { return };
@@ -379,9 +381,11 @@ impl Machine for TxnShard {
             Request::List(_)
                 | Request::Id { operation: Operation::Verify { .. } | Operation::Describe, .. }
         );
-        // Every response needs proof that this node still leads. If a deposed coordinator told a
-        // producer that it is fenced, Flink would drop a commit. If it confirmed that a partition
-        // is in a transaction, that transaction could be left hanging.
+        // Every response needs proof that this node still leads. A deposed coordinator's state may
+        // be stale. If it wrongly told a producer that it is fenced, Flink would give up that
+        // producer's commit, and lose its records. If it confirmed that a partition is in a
+        // transaction that has since ended, the partition's leader would append a batch that no
+        // marker ever ends.
         Access { is_read, must_be_current: true }
     }
 }

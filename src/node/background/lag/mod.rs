@@ -191,8 +191,9 @@ impl LagInputs<'_> {
                 };
                 let position =
                     GroupPosition::new(committed, extent.map(Extent::range), Some(detail));
-                // Pauses are periods that do not count towards retention. The risk is judged by the
-                // record's age without them.
+                // A *pause* is a time that does not count towards retention, such as the time that
+                // a restored record spent in a backup. The risk that retention deletes the record
+                // is judged by its age minus its pauses.
                 let pauses = self.image.retention_pauses(topic, index);
                 let effective_age_ms = position.age_ms.map(|age_ms| {
                     let written = TimestampMs(self.now.0.saturating_sub(age_ms));
@@ -207,8 +208,9 @@ impl LagInputs<'_> {
                 is_losing |= unread.is_losing(committed, log_start);
                 position
             }));
-        // A single deleted offset may be just a transaction marker, so it counts as a loss only if
-        // the group had a record to read.
+        // If retention has deleted exactly one offset that the group had not read, that may have
+        // been just a transaction marker. It counts as a loss only if the previous measurement
+        // found a record for the group to read. `is_losing` means more than one offset.
         let is_new_loss = earlier.map_or(is_losing, |earlier| {
             position.deleted_unread > earlier.position.deleted_unread
                 && (is_losing || earlier.position.age_ms > Some(0))

@@ -2,9 +2,7 @@
 //!
 //! A mirror copies another cluster, the source, until a cut-over makes its topics writable here.
 //! Its readiness list compares items such as topics, groups and ACLs with the source's. A gap is an
-//! item that this cluster lacks, and a waiver accepts a gap.
-//!
-//! A mirror or partition is *open* once its cut-over is complete, so that clients can write.
+//! item that this cluster lacks.
 
 use super::{ClusterArgs, Mirror, MirrorArgs, POLL};
 use purlin_base::ordered::Tree as _;
@@ -49,7 +47,8 @@ pub(super) fn problems_outside_readiness(mirror: &Description) -> Vec<String> {
     mirror.problems.iter().filter(|problem| !gaps.contains(problem)).cloned().collect()
 }
 
-/// Lists the items that were missing at a failover, and the mirror's waivers.
+/// Lists the items that were missing at a failover, and the mirror's waivers. A waiver is an
+/// operator's acceptance of a gap.
 pub(super) fn accepted_gaps(mirror: &Description) -> String {
     titled_list("missing at the failover", &mirror.failover_gaps)
         + &titled_list("waivers", &mirror.waivers)
@@ -126,6 +125,7 @@ pub(super) async fn describe(args: DescribeArgs) -> Result<(), Failure> {
     let mut description = mirror.describe().await?;
     // The wait gives up only after the mirror has been failing for `WAIT_MAX` without a break.
     let mut healthy_at = std::time::Instant::now();
+    // A partition or a mirror is *open* once its cut-over is complete, so that clients can write.
     let is_behind = |mirror: &Description| {
         mirror.lag.lag_seconds >= 2.0
             || mirror

@@ -49,7 +49,9 @@ pub(super) const TEXT_WEIGHT: usize = 3;
 /// A row with a name of the usual length. It also covers the encoding of the longest topic name.
 const NAMED_ROW_BYTES: usize = ROW_BYTES + TEXT_WEIGHT * 64;
 
-/// The charge for an item that is examined but not returned, so that a long search counts as large.
+/// The charge for an item that is examined but not returned. Only a request with a large estimate
+/// runs on a builder thread, so without this charge a long search with a small result would hold up
+/// a thread that serves clients.
 const VISIT_BYTES: usize = 16;
 
 fn bytes_of(size: Size) -> usize {
@@ -152,8 +154,8 @@ pub(in crate::kafka) fn describe_log_dirs(
 }
 
 /// Charges only for examining the partitions, because few of them move at a time. A request with
-/// `REBALANCE_TAG` is a query to Purlin's rebalancer. It reserves nothing, because it waits for the
-/// controller.
+/// `REBALANCE_TAG` is a query to Purlin's rebalancer. Its estimate is 0, because it waits for the
+/// controller, and would hold its reserved memory all that time.
 pub(in crate::kafka) fn list_partition_reassignments(
     broker: &Broker,
     _: &Call,

@@ -148,9 +148,10 @@ impl<'a, 's> GroupEditor<'a, 's> {
         self.end_shutdown_if_all_stopped();
     }
 
-    /// Protects the offsets that a commit moves back. Each such task is marked as held only since
-    /// the member's current epoch. Delayed commits of older epochs are then refused, and cannot
-    /// undo the rewind.
+    /// Handles a *rewind*: a member commits a lower offset than the stored one. An earlier commit
+    /// of that member may still arrive late, and would move the offset forward again. So each
+    /// rewound task is marked as held only since the member's current epoch, and commits of older
+    /// epochs are then refused for it.
     pub(super) fn record_rewinds(&mut self, id: &Str, claim: &CommitClaim<'_>) {
         let group = &*self.group;
         let Some(old) = group.members.get(id).map(|member| &member.current) else { return };
@@ -183,8 +184,9 @@ impl<'a, 's> GroupEditor<'a, 's> {
         self.delete_member(old);
         self.write(&StreamsRecord::Member(new.clone(), Some(member.metadata)));
         self.write_target(new, &member.target);
-        // The member gets its tasks anew, because it may now run in a process that holds their
-        // standbys.
+        // The member keeps its target, but starts with no current tasks. It may now run in another
+        // process, where another member still holds standbys of those tasks. `reconcile` gives each
+        // task back only once it has no such conflict.
         self.write_current(
             new,
             &CurrentAssignment { epoch: EPOCH_JOIN, ..CurrentAssignment::default() },
@@ -319,7 +321,8 @@ impl<'a, 's> GroupEditor<'a, 's> {
         let is_taken = |(task, role): &(Task, Role)| {
             let [active, standby] = [Role::Active, Role::Standby].map(|role| (task.clone(), role));
             members.iter().filter(|member| member.0 != id).any(|(_, other)| {
-                // The threads of a process share its state directory.
+                // Members of one process share its state directory, so two of them must never hold
+                // the same task, even if one has it only as a standby.
                 let is_sibling = other.metadata.process == member.metadata.process;
                 ((is_sibling || *role == Role::Active)
                     && other.current.held_since(&active).is_some())

@@ -333,7 +333,8 @@ impl Heartbeat {
         let endpoints = group.endpoints.take().unwrap_or_else(|| describe::endpoints(group));
         let member = &group.members[&request.member_id];
         let current = &member.current;
-        // A member that reports other tasks may have missed a response.
+        // The assignment is also sent again if the member reports other tasks than it was assigned,
+        // because the response that carried the assignment may have been lost.
         let sends_assignment = is_reassigned
             || self.joins()
             || self.owned.as_ref().is_some_and(|owned| owned.keys().ne(current.assigned.keys()));

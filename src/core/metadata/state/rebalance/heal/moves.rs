@@ -237,8 +237,9 @@ impl<'a> Planner<'a> {
         else {
             return is_moving(self);
         };
-        // The goal is one percent below the low watermark, because the reported size of the disk's
-        // other files may be out of date.
+        // The goal is the low watermark minus one percent of the disk's size. The disk also holds
+        // files other than replicas, and if those have grown since the node's report, moves that
+        // aim exactly at the watermark would stop short of it.
         let goal = disk.low_watermark_bytes().saturating_sub(disk.bytes_at_percent(1));
         let mut excess = self.usage.used_bytes(node).saturating_sub(goal);
         let held = partition_views(self.state).filter(|view| {
@@ -388,8 +389,8 @@ impl<'a> Planner<'a> {
         others.filter(|id| rack(**id) == rack(node)).count()
     }
 
-    /// The node's number of replicas relative to its weight, for ranking. The replica to be added
-    /// counts as half.
+    /// The node's load, for ranking: `(replicas + 0.5) / weight`, scaled to an integer. Because of
+    /// the 0.5, the node with the larger disk ranks first even among nodes without replicas.
     fn load(&self, topic: Option<TopicId>, id: NodeId) -> u64 {
         let count = self.counts.get(&(topic, id)).copied().unwrap_or(0);
         ((2 * count + 1) << 20) / self.shares.get(&id).copied().unwrap_or(1)
