@@ -367,7 +367,7 @@ impl SharedResources {
 
     /// Syncs `durable-offsets` with all its entries.
     pub fn sync_all_durable_offsets(&self) -> Result<(), Error> {
-        self.durable.sync_if_dirty()
+        self.durable.sync()
     }
 
     pub(crate) fn note_flushed(&self, bytes: u64) {

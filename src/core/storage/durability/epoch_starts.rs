@@ -13,7 +13,6 @@ use crate::error::Error;
 use crate::file::slots::{Row, Slots};
 use bytes::{Buf as _, BufMut as _};
 use purlin_base::env::disk::Disk;
-use purlin_base::env::sync::Mutex;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{LeaderEpoch, Offset, PartitionId};
 use std::collections::BTreeMap;
@@ -43,13 +42,11 @@ impl Row for LeaderEpoch {
 pub(crate) struct EpochStarts {
     /// The file's entries, each of which has a fixed-size slot.
     slots: Slots<LeaderEpoch>,
-    /// Whether the last sync failed.
-    has_failed: Mutex<bool>,
 }
 
 impl EpochStarts {
     pub(crate) fn new(disk: Arc<dyn Disk>, data_dir: &Path) -> Self {
-        Self { slots: Slots::new(disk, data_dir), has_failed: Mutex::new(false) }
+        Self { slots: Slots::new(disk, data_dir) }
     }
 
     /// The recorded epochs of `log`. A log without a partition id has none.
@@ -97,18 +94,9 @@ impl EpochStarts {
         self.sync()
     }
 
-    /// Makes all changes so far durable. Calls are serialised, because only one of two concurrent
-    /// syncs would see an error.
+    /// Makes all changes so far durable.
     pub(crate) fn sync(&self) -> Result<(), Error> {
-        let mut has_failed = self.has_failed.lock();
-        if *has_failed {
-            // All entries are written again, because after a failed sync the kernel marks the
-            // unwritten pages as clean, and another sync would skip them.
-            self.slots.rewrite()?;
-        }
-        let synced = self.slots.sync_if_dirty();
-        *has_failed = synced.is_err();
-        synced
+        self.slots.sync()
     }
 
     /// Durably removes the epochs of the logs that `keep` rejects. If the node later got a new

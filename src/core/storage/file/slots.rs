@@ -53,6 +53,8 @@ pub(crate) struct Slots<R: Row> {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     table: Mutex<Table<R>>,
+    /// Whether the last sync failed. A sync holds this lock throughout, and takes it before `table`.
+    has_sync_failed: Mutex<bool>,
 }
 
 /// The file's contents in memory, and its handle.
@@ -92,7 +94,12 @@ impl<R: Row> Slots<R> {
             image: Vec::new(),
             is_dirty: false,
         };
-        Self { disk, dir: dir.to_owned(), table: Mutex::new(table) }
+        Self {
+            disk,
+            dir: dir.to_owned(),
+            table: Mutex::new(table),
+            has_sync_failed: Mutex::new(false),
+        }
     }
 
     /// Locks the table, and loads it from the file on first use.
@@ -219,26 +226,28 @@ impl<R: Row> Slots<R> {
         self.open_for_writing(&mut *self.table()?).map(drop).map_err(self.io_error())
     }
 
-    /// Writes all entries again.
-    pub(crate) fn rewrite(&self) -> Result<(), Error> {
-        let mut table = self.table()?;
-        table.is_dirty = true;
-        let file = self.open_for_writing(&mut table).map_err(self.io_error())?;
-        file.write_all_at(&table.image, 0).map_err(self.io_error())
-    }
-
+    /// Makes all changes so far durable.
+    ///
+    /// Calls take turns. Otherwise one could find the file clean and return while the sync that
+    /// covers its change is still running, and only one of two concurrent syncs would see an error.
     pub(crate) fn sync(&self) -> Result<(), Error> {
+        let mut has_failed = self.has_sync_failed.lock();
         let file = {
             let mut table = self.table()?;
+            if *has_failed {
+                // All entries are written again, because after a failed sync the kernel marks the
+                // unwritten pages as clean, and another sync would skip them.
+                let file = self.open_for_writing(&mut table).map_err(self.io_error())?;
+                file.write_all_at(&table.image, 0).map_err(self.io_error())?;
+            } else if !table.is_dirty {
+                return Ok(());
+            }
             table.is_dirty = false;
             table.file.clone()
         };
-        file.map_or(Ok(()), |file| file.sync_data().map_err(self.io_error()))
-    }
-
-    pub(crate) fn sync_if_dirty(&self) -> Result<(), Error> {
-        let is_dirty = self.table()?.is_dirty;
-        if is_dirty { self.sync() } else { Ok(()) }
+        let synced = file.map_or(Ok(()), |file| file.sync_data().map_err(self.io_error()));
+        *has_failed = synced.is_err();
+        synced
     }
 
     pub(crate) fn retain(&self, keep: impl Fn(R::Key) -> bool) -> Result<(), Error> {
@@ -247,5 +256,40 @@ impl<R: Row> Slots<R> {
             self.update(key, |_| None)?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use purlin_base::env::disk_memory::{MemoryDisk, OpKind};
+
+    impl Row for u8 {
+        type Key = u8;
+        const FILE: &str = "slots";
+
+        fn encode(&self, key: u8, out: &mut [u8]) {
+            out[..2].copy_from_slice(&[key, *self]);
+        }
+
+        fn decode(bytes: &[u8]) -> (u8, u8) {
+            (bytes[0], bytes[1])
+        }
+    }
+
+    #[test]
+    fn a_failed_sync_is_made_up_for_and_a_clean_file_is_not_synced() {
+        let disk = MemoryDisk::new();
+        let open = || Slots::<u8>::new(Arc::new(disk.clone()), Path::new("/"));
+        let slots = open();
+        slots.update(1, |_| Some(7)).expect("written");
+        disk.fail(OpKind::SyncData, "slots", 0, io::ErrorKind::Other);
+        assert!(slots.sync().is_err());
+        slots.sync().expect("synced");
+        let changes = disk.changes();
+        slots.sync().expect("nothing to sync");
+        assert_eq!(disk.changes(), changes);
+        disk.crash(0);
+        assert_eq!(open().get(Some(1)).expect("read"), Some(7));
     }
 }

@@ -108,7 +108,7 @@ impl Log {
         self.durability().record_flushed();
         // The log's new entry in `durable-offsets` is synced now. Without that entry, recovery
         // after a crash would treat the offsets below `offset` as lost.
-        let recorded = self.dir.shared.durable.sync_if_dirty();
+        let recorded = self.dir.shared.durable.sync();
         self.dir.fail_on_error(recorded)?;
         Ok(())
     }

@@ -164,7 +164,7 @@ impl Wal {
         let entries_by_log = unreplayed.get_or_insert_default();
         if let Some(log_entries) = entries_by_log.get(name) {
             self.replay(name, log_entries)?;
-            self.shared()?.durable.sync_if_dirty()?;
+            self.shared()?.durable.sync()?;
             entries_by_log.remove(name);
         }
         Ok(())
@@ -190,7 +190,7 @@ impl Wal {
                 Err(error) => *failure.lock() = Some(error),
             },
         );
-        self.shared()?.durable.sync_if_dirty()?;
+        self.shared()?.durable.sync()?;
         let done = std::mem::take(&mut *done.lock());
         purlin_base::info!(partitions = done.len(), "replayed the write-ahead log");
         for name in done {
