@@ -323,15 +323,22 @@ async fn send_and_redact(request: RequestBuilder, secrets: &[Secret]) -> Result<
     let body =
         http_client::body(response, FILE_BYTES_MAX as usize).await.map_err(http_client::cause)?;
     let mut body = String::from_utf8(body).unwrap_or_default();
-    for secret in secrets
-        .iter()
-        .map(Secret::expose)
-        .filter(|secret| !secret.is_empty() && !status.is_success())
-    {
-        let json: Value = serde_json::from_str(&body).unwrap_or_default();
-        body = redacted(json, secret).to_string();
+    if !status.is_success() {
+        for secret in secrets.iter().map(Secret::expose).filter(|secret| !secret.is_empty()) {
+            body = redacted_body(&body, secret);
+        }
     }
     Ok(Response { status, body, date_ms: date.map(jiff::Timestamp::as_millisecond) })
+}
+
+/// Returns `body` as JSON without `secret`. A body that is not JSON could quote the secret in any
+/// encoding, so only a phrase that marks the error as transient is kept of it.
+fn redacted_body(body: &str, secret: &str) -> String {
+    let json = serde_json::from_str(body).unwrap_or_else(|_| {
+        let text = body.to_lowercase();
+        Value::from(TRANSIENT_ERROR_PHRASES.into_iter().find(|phrase| text.contains(phrase)))
+    });
+    redacted(json, secret).to_string()
 }
 
 fn redacted(json: Value, secret: &str) -> Value {
@@ -340,6 +347,7 @@ fn redacted(json: Value, secret: &str) -> Value {
         Value::Object(members) => {
             members.into_iter().map(|(key, member)| (key, redacted(member, secret))).collect()
         }
+        Value::Array(items) => items.into_iter().map(|item| redacted(item, secret)).collect(),
         other => other,
     }
 }
@@ -365,5 +373,26 @@ impl Signer {
         let authorizer = AwsAuthorizer::new(&credential, &self.service, &self.region);
         authorizer.try_authorize(&mut request, None).map_err(|error| error.to_string())?;
         Ok(std::mem::take(request.headers_mut()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn redaction_drops_the_secret_and_keeps_whether_an_error_is_transient() {
+        for (body, is_invalid) in [
+            ("<Error><Code>ExpiredToken</Code><Token>s3cret</Token></Error>", false),
+            ("Request throttled: s3cret", false),
+            ("Bad request: s3cret", true),
+            (r#"{"error":{"message":"Rate exceeded","stack":["at s3cret"]}}"#, false),
+            (r#"{"error":{"message":"no such field","stack":["at s3cret"]}}"#, true),
+        ] {
+            let body = redacted_body(body, "s3cret");
+            assert!(!body.contains("s3cret"), "{body}");
+            let response = Response { status: StatusCode::BAD_REQUEST, body, date_ms: None };
+            assert_eq!(response.is_invalid_request(), is_invalid, "{}", response.body);
+        }
     }
 }
