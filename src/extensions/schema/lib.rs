@@ -360,7 +360,7 @@ impl fmt::Debug for Schema {
 }
 
 /// The names that `text` uses from other schemas, each of which needs a reference. The list is
-/// empty if `text` does not parse.
+/// incomplete or empty if `text` does not parse.
 pub fn imports(format: Format, text: &str) -> Vec<String> {
     match format {
         Format::Avro => avro::imports(text),

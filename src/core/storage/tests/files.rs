@@ -167,12 +167,12 @@ fn blocks_are_set_aside_as_a_log_grows_where_there_is_room() {
         let large = "v".repeat(1_000_000);
         while log.size_bytes() < mib * MIB {
             append(&mut log, builder(1, &large).build());
-            let end = fixture.disk.preallocate().last().map_or(0, |bytes| bytes.end);
+            let end = fixture.disk.preallocated_ranges().last().map_or(0, |bytes| bytes.end);
             assert!(
                 end <= log.size_bytes() + log.size_bytes().min(limits::SEGMENT_AHEAD_BYTES_MAX)
             );
         }
-        let count = fixture.disk.preallocate().len();
+        let count = fixture.disk.preallocated_ranges().len();
         assert!(steps.contains(&count), "{count} times, of {capacity_bytes} bytes");
     }
 }

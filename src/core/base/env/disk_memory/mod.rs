@@ -159,7 +159,7 @@ impl MemoryDisk {
 
     /// The ranges that were passed to [`DiskFile::preallocate`], in the order of the calls.
     #[must_use]
-    pub fn preallocate(&self) -> Vec<Range<u64>> {
+    pub fn preallocated_ranges(&self) -> Vec<Range<u64>> {
         self.state().preallocate.clone()
     }
 
