@@ -18,13 +18,23 @@ use purlin_base::protocol::messages::offset_for_leader_epoch::OffsetForLeaderPar
 use purlin_base::types::bounds::EPOCH_GAP;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset};
 use purlin_client_core::consumer::{Isolation, Lookup, OffsetQuery};
-use purlin_client_core::reader::{self, EPOCH_JUMP, EpochEnd};
+use purlin_client_core::reader::{self, EpochEnd};
 use purlin_client_core::{Admin, Cluster, requests};
 use std::collections::BTreeMap;
 
 /// The end that a mirror reports for a leader epoch of its source cluster, while it is still
 /// copying.
 const UNBOUNDED_END: Offset = Offset(i64::MAX);
+
+/// A leader epoch that rises by more than this was not raised by elections. Such a jump comes from
+/// a cut-over, which makes the topics that a mirror has copied from another cluster writable, or
+/// from a forced recovery of the cluster.
+const EPOCH_JUMP: i32 = EPOCH_GAP / 2;
+
+/// Whether a cut-over or a forced recovery led from `old` to `new`. Both may replace records.
+fn is_epoch_jump(old: LeaderEpoch, new: LeaderEpoch) -> bool {
+    new.0.saturating_sub(old.0) > EPOCH_JUMP
+}
 
 /// A sink's offset in a partition, with the evidence that the offset is still valid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -113,9 +123,7 @@ impl SinkPosition {
     /// would take that for a fork.
     fn epoch_to_store(self, current: LeaderEpoch) -> LeaderEpoch {
         match self.evidence {
-            OffsetEvidence::Epoch(epoch) if !reader::is_epoch_jump(current, epoch) => {
-                epoch.max(current)
-            }
+            OffsetEvidence::Epoch(epoch) if !is_epoch_jump(current, epoch) => epoch.max(current),
             _ => current,
         }
     }
@@ -356,6 +364,13 @@ mod tests {
             let log = LogState { epoch: LeaderEpoch(EPOCH_GAP), start: Offset(5), end, fork };
             assert_eq!(position.resume_action(log, false), expected, "{position:?} {log:?}");
         }
+    }
+
+    #[test]
+    fn only_a_large_rise_is_a_jump() {
+        assert!(is_epoch_jump(LeaderEpoch(0), LeaderEpoch(EPOCH_JUMP + 1)));
+        assert!(!is_epoch_jump(LeaderEpoch(0), LeaderEpoch(EPOCH_JUMP)));
+        assert!(!is_epoch_jump(LeaderEpoch(EPOCH_GAP), LeaderEpoch(0)));
     }
 
     #[test]
