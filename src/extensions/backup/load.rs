@@ -12,7 +12,8 @@ use purlin_base::protocol::records::BatchIter;
 use purlin_base::types::tier::Attachment;
 use purlin_base::types::{Offset, TopicId};
 use purlin_client_core::bulk::{BROKER_TIMEOUT_MS, check, omitted};
-use purlin_client_core::{requests, writer};
+use purlin_client_core::requests;
+use purlin_client_core::writer::{self, WriteOutcome};
 use purlin_records::copying::Rewriter;
 
 /// What a restore did for one partition.
@@ -107,7 +108,8 @@ impl Loader<'_> {
         while let Some(mut part) = parts.pop().filter(|part| !part.is_empty()) {
             let Err(error) = self.produce(part.clone(), None).await else { continue };
             // A request that the broker refuses as too large is split in half, because the broker
-            // limits how many segments one request may create.
+            // limits how many segments one request may create. The other code of
+            // `WriteOutcome::TooLarge` concerns a single batch, which a restore never divides.
             let sizes: Vec<usize> =
                 BatchIter::new(&part).flatten().map(|(_, batch)| batch.len()).collect();
             if error.code() != Some(ErrorCode::RecordListTooLarge) || sizes.len() < 2 {
@@ -148,9 +150,16 @@ impl Loader<'_> {
             let response = self.session.call(node, &request).await?;
             let result =
                 writer::results(&response).next().ok_or_else(|| omitted(self.operation_name()))?;
-            check(result.code(), result.batch_message(), || self.operation_name())
+            match result.outcome() {
+                WriteOutcome::Written { .. } => Ok(()),
+                _ => Err(purlin_client_core::Error::refused(
+                    self.operation_name(),
+                    result.code(),
+                    result.batch_message(),
+                )),
+            }
         };
-        self.session.retrying(Some(&[&self.topic.name]), produce).await
+        self.session.retrying_if(writer::is_transient, Some(&[&self.topic.name]), produce).await
     }
 
     /// Makes one attempt to raise the log start offset, by a DeleteRecords request.

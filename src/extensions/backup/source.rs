@@ -83,7 +83,8 @@ impl<'a> Source<'a> {
         let name = self.topic.name.as_str();
         loop {
             let fetch = async || self.try_fetch(tail, offset, max_bytes).await;
-            if let Some(fetched) = session.retrying(Some(&[name]), fetch).await? {
+            let fetched = session.retrying_if(reader::is_transient, Some(&[name]), fetch).await?;
+            if let Some(fetched) = fetched {
                 return Ok(fetched);
             }
         }
@@ -94,7 +95,9 @@ impl<'a> Source<'a> {
     pub(super) async fn latest(&mut self) -> Result<Option<LogState>, Error> {
         let session = self.session;
         let name = self.topic.name.as_str();
-        session.retrying(Some(&[name]), async || self.try_latest().await).await
+        session
+            .retrying_if(reader::is_transient, Some(&[name]), async || self.try_latest().await)
+            .await
     }
 
     async fn try_latest(&mut self) -> Result<Option<LogState>, Error> {

@@ -1,14 +1,14 @@
 //! The writer of record batches: builds Produce requests, and says what their responses mean.
 //!
 //! `Producer`, the HTTP port, redrives (which write dead letters to their queue again) and restores
-//! from a backup all write through it. `outcome` classifies a batch's error code, but restores and
-//! the HTTP port's retries judge the codes by their own rules. The writer keeps no state and copies
-//! no batch. The callers own the memory of their batches, choose their connections, and decide when
-//! to retry.
+//! from a backup all write through it. [`WriteOutcome`] classifies every response and error for
+//! them. The writer keeps no state and copies no batch. The callers own the memory of their
+//! batches, choose their connections, and decide how long to retry.
 //!
 //! ```text
 //! batches → topic → request → (the caller sends it) → throttled_until
 //!                                                   → results, or result_of → outcome
+//!                                                   → an error → WriteOutcome::of
 //! ```
 
 use crate::{Address, Error};
@@ -130,12 +130,6 @@ pub(crate) fn leader_address(response: &ProduceResponse, leader: NodeId) -> Opti
     Some(Address::new(endpoint.host.to_string(), u16::try_from(endpoint.port).ok()?))
 }
 
-/// Whether the leader disagrees about the producer's epoch, or about its earlier batches.
-pub fn is_sequence_error(code: ErrorCode) -> bool {
-    use ErrorCode::{InvalidProducerEpoch, OutOfOrderSequenceNumber, UnknownProducerId};
-    matches!(code, OutOfOrderSequenceNumber | UnknownProducerId | InvalidProducerEpoch)
-}
-
 /// What a response means for one batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WriteOutcome {
@@ -165,6 +159,49 @@ pub enum WriteOutcome {
     Fatal,
 }
 
+impl WriteOutcome {
+    /// Classifies the error of a connection, of a whole response, or of one batch. The result is
+    /// never `Written`.
+    pub fn of(error: &Error) -> Self {
+        match error.code().map_or(Self::Fatal, Self::of_code) {
+            // The client also raises errors of its own, such as for a lost connection.
+            Self::Fatal if error.is_retriable() => Self::Retriable,
+            outcome => outcome,
+        }
+    }
+
+    fn of_code(code: ErrorCode) -> Self {
+        match code {
+            ErrorCode::DuplicateSequenceNumber => Self::Duplicate,
+            ErrorCode::NotLeaderOrFollower
+            | ErrorCode::LeaderNotAvailable
+            | ErrorCode::UnknownTopicOrPartition
+            | ErrorCode::UnknownTopicId
+            | ErrorCode::InconsistentTopicId
+            | ErrorCode::FencedLeaderEpoch
+            | ErrorCode::KafkaStorageError => Self::StaleMetadata,
+            ErrorCode::ConcurrentTransactions => Self::ConcurrentTransaction,
+            ErrorCode::ThrottlingQuotaExceeded => Self::QuotaExceeded,
+            ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge => Self::TooLarge,
+            ErrorCode::InvalidRecord | ErrorCode::InvalidTimestamp => Self::InvalidRecords,
+            ErrorCode::OutOfOrderSequenceNumber
+            | ErrorCode::UnknownProducerId
+            | ErrorCode::InvalidProducerEpoch => Self::SequenceError,
+            _ if code.is_retriable() => Self::Retriable,
+            _ => Self::Fatal,
+        }
+    }
+}
+
+/// Whether a writer may succeed by sending the same batch again, perhaps with fresh metadata.
+pub fn is_transient(error: &Error) -> bool {
+    use WriteOutcome::{ConcurrentTransaction, QuotaExceeded, Retriable, StaleMetadata};
+    matches!(
+        WriteOutcome::of(error),
+        StaleMetadata | ConcurrentTransaction | QuotaExceeded | Retriable
+    )
+}
+
 /// A response's entry for one batch.
 #[derive(Debug, Clone, Copy)]
 pub struct BatchResult<'a>(&'a PartitionProduceResponse);
@@ -178,21 +215,7 @@ impl<'a> BatchResult<'a> {
                 let append_time = (time >= 0).then_some(TimestampMs(time));
                 WriteOutcome::Written { base_offset: self.0.base_offset, append_time }
             }
-            ErrorCode::DuplicateSequenceNumber => WriteOutcome::Duplicate,
-            ErrorCode::NotLeaderOrFollower
-            | ErrorCode::LeaderNotAvailable
-            | ErrorCode::UnknownTopicOrPartition
-            | ErrorCode::UnknownTopicId
-            | ErrorCode::InconsistentTopicId
-            | ErrorCode::FencedLeaderEpoch
-            | ErrorCode::KafkaStorageError => WriteOutcome::StaleMetadata,
-            ErrorCode::ConcurrentTransactions => WriteOutcome::ConcurrentTransaction,
-            ErrorCode::ThrottlingQuotaExceeded => WriteOutcome::QuotaExceeded,
-            ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge => WriteOutcome::TooLarge,
-            ErrorCode::InvalidRecord | ErrorCode::InvalidTimestamp => WriteOutcome::InvalidRecords,
-            code if is_sequence_error(code) => WriteOutcome::SequenceError,
-            code if code.is_retriable() => WriteOutcome::Retriable,
-            _ => WriteOutcome::Fatal,
+            code => WriteOutcome::of_code(code),
         }
     }
 
@@ -289,12 +312,19 @@ mod tests {
         ];
         for (code, expected) in cases {
             assert_eq!(BatchResult(&entry(0, code)).outcome(), expected, "{code:?}");
-            let is_retried = matches!(
-                expected,
-                StaleMetadata | ConcurrentTransaction | QuotaExceeded | Retriable
-            );
-            assert_eq!(is_retried, code.is_retriable(), "{code:?}");
+            let error = write_error("orders", 0, code, None);
+            assert_eq!(WriteOutcome::of(&error), expected, "{code:?}");
+            assert_eq!(is_transient(&error), code.is_retriable(), "{code:?}");
         }
+    }
+
+    #[test]
+    fn an_error_of_the_client_is_classified_by_its_kind() {
+        let stalled = Error::Stalled { waited_ms: 1, last: String::new() };
+        assert_eq!(WriteOutcome::of(&stalled), WriteOutcome::Retriable);
+        let unlisted = Error::refused("broker 3", ErrorCode::BrokerNotAvailable, None);
+        assert_eq!(WriteOutcome::of(&unlisted), WriteOutcome::Retriable);
+        assert_eq!(WriteOutcome::of(&Error::Closed), WriteOutcome::Fatal);
     }
 
     #[test]

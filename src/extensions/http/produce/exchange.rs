@@ -195,7 +195,7 @@ impl TopicClient {
                     });
                 }
             };
-            if !cause.is_retriable() {
+            if !writer::is_transient(&cause) {
                 break cause;
             }
             let is_redirected = attempts.leader_hint.is_some() && last_error.is_none();
@@ -302,7 +302,9 @@ impl SendAttempts<'_> {
                 continue;
             }
             let cause = result.error(&client.topic.name);
-            if cause.is_retriable() && !is_full {
+            // Unlike `Producer`, this does not retry in a partition that is full of idempotency
+            // keys. They may expire long after the deadline, so the caller gets a Retry-After.
+            if writer::is_transient(&cause) && !is_full {
                 let (reported_leader, _) = result.current_leader();
                 self.leader_hint =
                     Some(reported_leader).filter(|node| ![NodeId::NONE, leader].contains(node));

@@ -12,7 +12,7 @@ use purlin_base::protocol::ErrorCode;
 use purlin_base::types::{PartitionId, PartitionIndex, Sequence};
 use purlin_client_core::Error as ClientError;
 use purlin_client_core::cluster::{Backoff, Retry};
-use purlin_client_core::writer;
+use purlin_client_core::writer::{self, WriteOutcome};
 use std::collections::HashMap;
 use tokio::time::{Instant, timeout_at};
 
@@ -88,7 +88,7 @@ impl Producers {
 
 /// Whether the log disagrees about the id's earlier batches, as after a loss of records.
 fn is_outdated(failure: &Failure) -> bool {
-    failure.cause.code().is_some_and(writer::is_sequence_error)
+    WriteOutcome::of(&failure.cause) == WriteOutcome::SequenceError
 }
 
 /// Asks the cluster for a new producer id, and retries until `deadline`.

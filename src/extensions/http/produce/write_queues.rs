@@ -10,8 +10,8 @@ use super::plan::{self, BatchPlan, ProducerStamp};
 use super::producers::Producers;
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
-use purlin_base::protocol::ErrorCode;
 use purlin_base::types::{TimestampMs, TopicId};
+use purlin_client_core::writer::WriteOutcome;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use tokio::sync::oneshot;
@@ -182,10 +182,7 @@ fn last_deadline(writes: &[Write]) -> Instant {
 /// Whether a batch was refused because of some of its records, as after a change of the topic's
 /// settings. The batch is then split, so that the other writes can succeed.
 fn is_caused_by_records(failure: &Failure) -> bool {
-    use ErrorCode::{InvalidRecord, InvalidTimestamp, MessageTooLarge, RecordListTooLarge};
+    let outcome = WriteOutcome::of(&failure.cause);
     !failure.may_be_stored
-        && matches!(
-            failure.cause.code(),
-            Some(InvalidRecord | InvalidTimestamp | MessageTooLarge | RecordListTooLarge)
-        )
+        && matches!(outcome, WriteOutcome::InvalidRecords | WriteOutcome::TooLarge)
 }

@@ -149,6 +149,10 @@ impl Slot {
     }
 
     /// Records a failure, and forgets the source's leader so that it is looked up after a backoff.
+    ///
+    /// Unlike other readers, a mirror also retries what `reader::Failure` calls fatal. It has no
+    /// caller to return the error to, and must resume once the operator has removed the cause, such
+    /// as a missing ACL. Until then, its progress shows the error as `problem`.
     pub(crate) fn fail(&mut self, error: &Error) {
         self.follower.restart_checks();
         self.backoff = (2 * self.backoff).min(BACKOFF_MAX);

@@ -13,7 +13,7 @@ pub use shares::{ShareGroup, SharePartition, is_share_group};
 
 use super::cluster::{Purpose, Retry, Snapshot};
 use super::requests::{self, PartitionWithEpoch};
-use super::{Admin, Cluster, Error, admin};
+use super::{Admin, Cluster, Error, admin, reader};
 use crate::partition::TopicPartition;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use purlin_admin_api::tags::HORIZON_TAG;
@@ -97,15 +97,26 @@ impl Bulk {
 
     /// Repeats an idempotent step after transient errors, with fresh metadata of `topics`. `None`
     /// refreshes all topics.
-    pub async fn retrying<T>(
+    pub fn retrying<T>(
         &self,
+        topics: Option<&[&str]>,
+        step: impl AsyncFnMut() -> Result<T, Error>,
+    ) -> impl Future<Output = Result<T, Error>> {
+        self.retrying_if(Error::is_retriable, topics, step)
+    }
+
+    /// As [`Self::retrying`], for the errors that `is_transient` accepts. A step that reads a log
+    /// passes [`reader::is_transient`], and one that writes passes [`crate::writer::is_transient`].
+    pub async fn retrying_if<T>(
+        &self,
+        is_transient: fn(&Error) -> bool,
         topics: Option<&[&str]>,
         mut step: impl AsyncFnMut() -> Result<T, Error>,
     ) -> Result<T, Error> {
         let mut retry = Retry::new(self.cluster.backoff(), self.retry_timeout);
         loop {
             let error = match step().await {
-                Err(error) if error.is_retriable() && retry.has_time() => error,
+                Err(error) if is_transient(&error) && retry.has_time() => error,
                 result => return result,
             };
             if error.code() == Some(ErrorCode::KafkaStorageError) && !self.has_warned.replace(true)
@@ -197,7 +208,7 @@ impl Bulk {
     ) -> Result<Offsets, Error> {
         let topics = Vec::from_iter(BTreeSet::of(partitions.iter().map(|(name, _)| *name)));
         let read = async || self.offsets(partitions.iter().copied(), bound).await;
-        self.retrying(Some(&topics), read).await
+        self.retrying_if(reader::is_transient, Some(&topics), read).await
     }
 
     /// As [`Self::offsets`], with each partition's whole response.

@@ -52,7 +52,7 @@ impl Sender {
                     self.apply(sent, outcome);
                 }
             }
-            Err(error) if error.is_retriable() || error == Error::Closed => {
+            Err(error) if writer::is_transient(&error) || error == Error::Closed => {
                 self.refresh_wanted = true;
                 for sent in sent {
                     self.apply(sent, BatchOutcome::Retry(error.to_string()));

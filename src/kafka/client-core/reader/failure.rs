@@ -1,7 +1,7 @@
-//! Classifies the errors of reading, for consumers and the HTTP port. This module does no I/O.
+//! Classifies the errors of reading, for every reader. This module does no I/O.
 //!
-//! Two other readers do not use this classification: a mirror retries after every error, and a
-//! backup retries if `Error::is_retriable` says so.
+//! The caller chooses the reaction: how long it retries, and where it continues if its offset is
+//! out of range.
 
 use crate::Error;
 use purlin_base::protocol::ErrorCode;
@@ -30,12 +30,6 @@ impl Failure {
                 | ErrorCode::FencedLeaderEpoch
                 | ErrorCode::UnknownLeaderEpoch,
             ) => Self::LeaderChanged,
-            Some(
-                ErrorCode::OffsetNotAvailable
-                | ErrorCode::UnknownTopicId
-                | ErrorCode::InconsistentTopicId
-                | ErrorCode::FetchSessionTopicIdError,
-            ) => Self::Retriable,
             _ if error.is_retriable() => Self::Retriable,
             _ => Self::Fatal,
         }
@@ -60,6 +54,8 @@ mod tests {
             (ErrorCode::UnknownLeaderEpoch, Failure::LeaderChanged, true),
             (ErrorCode::OffsetNotAvailable, Failure::Retriable, true),
             (ErrorCode::UnknownTopicId, Failure::Retriable, true),
+            (ErrorCode::InconsistentTopicId, Failure::Retriable, true),
+            (ErrorCode::FetchSessionTopicIdError, Failure::Retriable, true),
             (ErrorCode::RequestTimedOut, Failure::Retriable, true),
             (ErrorCode::TopicAuthorizationFailed, Failure::Fatal, false),
         ] {
