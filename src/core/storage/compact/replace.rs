@@ -18,7 +18,7 @@ use crate::directory::segment_files::SegmentFiles;
 use crate::directory::walk::{End, Extent, Walker};
 use crate::error::Error;
 use crate::file::access::{FileKind, parse_name, path_of, remove};
-use crate::segments::editor::{Editor, ReplacedSegments};
+use crate::segments::editor::Editor;
 use crate::segments::segment::Segment;
 use crate::state::rewrite_counter::RewriteWatch;
 use purlin_base::env::disk::{Disk, OpenMode};
@@ -94,7 +94,7 @@ impl Editor<'_> {
         // The in-memory cache of recent batches is trimmed, because it may hold aborted batches
         // that the new transaction index no longer lists.
         self.tail.drop_before(end);
-        *self.replaced = Some(ReplacedSegments { by: base, covered });
+        self.replacement.begin(base, covered);
         // If the transaction index could not be put in place, the log fails, because aborted
         // records would pass for committed ones.
         self.dir.fail_on_error(aborted)?;
@@ -106,9 +106,9 @@ impl Editor<'_> {
     /// the log. Returns the renamed files, for the caller to delete. The renames of the new
     /// segment's files must already be durable.
     pub(super) fn rename_replaced(&mut self) -> Result<Vec<PathBuf>, Error> {
-        let Some(replaced) = &self.replaced else { return Ok(Vec::new()) };
+        let Some(covered) = self.replacement.covered() else { return Ok(Vec::new()) };
         let mut deleted_paths = Vec::new();
-        for base in &replaced.covered {
+        for base in covered {
             for kind in FileKind::ALL {
                 let path = path_of(self.dir, *base, kind);
                 let mut deleted_path = path.clone().into_os_string();
@@ -126,13 +126,13 @@ impl Editor<'_> {
 
     /// Removes the swap marker. The old segments must be durably gone.
     pub(super) fn remove_swap_marker(&mut self) -> Result<(), Error> {
-        match self.replaced.take() {
-            Some(replaced) => {
+        match self.replacement.end() {
+            Some(base) => {
                 // The next flush makes the removal durable. If a crash brings the marker back,
                 // recovery only looks for old segments again, and rebuilds the new segment's
                 // indexes.
                 self.unsynced.note_dir_change();
-                remove(&*self.dir.disk, &swap_marker_path(self.dir, replaced.by))
+                remove(&*self.dir.disk, &swap_marker_path(self.dir, base))
             }
             None => Ok(()),
         }
@@ -142,15 +142,15 @@ impl Editor<'_> {
     /// Otherwise recovery could take the files of the old segments for a part of the log, or a new
     /// segment could get the name of one of them.
     pub(crate) fn finish_replacement(&mut self) -> Result<(), Error> {
-        let Some(replaced) = &self.replaced else { return Ok(()) };
+        let Some(covered) = self.replacement.covered() else { return Ok(()) };
         let remove_replaced = || {
             self.dir.sync()?;
-            for base in &replaced.covered {
+            for base in covered {
                 for kind in FileKind::ALL {
                     self.dir.remove(*base, kind)?;
                 }
             }
-            if replaced.covered.is_empty() { Ok(()) } else { self.dir.sync() }
+            if covered.is_empty() { Ok(()) } else { self.dir.sync() }
         };
         let removed = remove_replaced();
         self.dir.fail_unless_retryable(removed)?;

@@ -10,15 +10,16 @@ use crate::directory::log_dir::LogDir;
 use crate::directory::wal::WalMember;
 use crate::local::log::Log;
 use crate::local::rebuild::DerivedState;
-use crate::local::txn_index::TxnProvenance;
-use crate::segments::editor::{Editor, ReplacedSegments};
+use crate::segments::editor::Editor;
 use crate::segments::ledger::CorruptionLedger;
 use crate::segments::list::Segments;
 use crate::state::checkpoints::Checkpoints;
 use crate::state::epochs::Epochs;
 use crate::state::producers::Producers;
+use crate::state::replacement::PendingReplacement;
 use crate::state::rewrite_counter::RewriteCounter;
 use crate::state::tail::Tail;
+use crate::state::txn_provenance::TxnProvenance;
 use crate::state::unsynced::UnsyncedChanges;
 use std::sync::Arc;
 
@@ -34,7 +35,7 @@ pub struct Repairer<'a> {
     /// The log's known corrupt ranges.
     pub(super) corruption: &'a mut CorruptionLedger,
     /// Segments that compaction has replaced, and whose files may not be deleted yet.
-    replaced: &'a mut Option<ReplacedSegments>,
+    replacement: &'a mut PendingReplacement,
     pub(super) epochs: &'a mut Epochs,
     pub(super) producers: &'a mut Producers,
     /// What the producer state and the transaction indexes were derived from.
@@ -45,7 +46,7 @@ pub struct Repairer<'a> {
     /// The cache of the log's most recent batches.
     tail: &'a Tail,
     /// Counts the log's truncations, repairs and replaced segments.
-    pub(super) rewrites: &'a RewriteCounter,
+    pub(super) rewrites: &'a mut RewriteCounter,
 }
 
 impl Log {
@@ -57,7 +58,7 @@ impl Log {
             wal_member,
             segments,
             corruption,
-            replaced,
+            replacement,
             epochs,
             producers,
             txn_provenance,
@@ -73,7 +74,7 @@ impl Log {
             wal_member,
             segments,
             corruption,
-            replaced,
+            replacement,
             epochs,
             producers,
             txn_provenance,
@@ -92,7 +93,7 @@ impl Repairer<'_> {
             dir,
             segments,
             corruption,
-            replaced,
+            replacement,
             unsynced,
             tail,
             rewrites,
@@ -104,7 +105,7 @@ impl Repairer<'_> {
             dir,
             segments,
             corruption,
-            replaced,
+            replacement,
             unsynced,
             tail,
             rewrites,

@@ -10,7 +10,6 @@
 use super::log::Log;
 use super::rebuild::DerivedState;
 use super::resume;
-use super::txn_index::TxnProvenance;
 use crate::config::LogConfig;
 use crate::directory::log_dir::LogDir;
 use crate::directory::wal::WalMember;
@@ -22,6 +21,7 @@ use crate::state::checkpoints::Checkpoints;
 use crate::state::epochs::{self, Epochs};
 use crate::state::producers::Producers;
 use crate::state::tail::Tail;
+use crate::state::txn_provenance::TxnProvenance;
 use crate::state::unsynced::UnsyncedChanges;
 use purlin_base::env::disk::Disk;
 use purlin_base::types::Offset;
@@ -142,7 +142,7 @@ impl Checkpointer<'_> {
         }
         // A log without records has nothing to recover, and its first file would cost two syncs.
         let is_unused = self.segments.end() == Offset::ZERO && self.checkpoints.epochs_crc() == 0;
-        let is_due = self.epochs.dirty && !is_unused;
+        let is_due = self.epochs.is_dirty() && !is_unused;
         // Recovery guesses the epochs inside a corrupt range, and only the corruption ledger
         // records that they are guesses. If the epochs were written before the ledger is saved, the
         // next open after a crash could take them for proven.

@@ -2,30 +2,33 @@
 //!
 //! The log has no lock of its own, because its owner locks it along with the partition's state.
 
-use super::txn_index::TxnProvenance;
 use crate::config::{ActiveProducer, LogConfig};
 use crate::directory::log_dir::LogDir;
 use crate::directory::wal::WalMember;
 use crate::error::Error;
-use crate::segments::editor::{Editor, ReplacedSegments};
+use crate::segments::editor::Editor;
 use crate::segments::ledger::CorruptionLedger;
 use crate::segments::list::Segments;
 use crate::state::checkpoints::Checkpoints;
 use crate::state::compaction::CompactionProgress;
+use crate::state::divergence::Divergence;
 use crate::state::epochs::Epochs;
 use crate::state::observed_times::ObservedTimes;
 use crate::state::page_window::Readers;
 use crate::state::producers::Producers;
+use crate::state::replacement::PendingReplacement;
 use crate::state::rewrite_counter::RewriteCounter;
 use crate::state::tail::Tail;
+use crate::state::txn_provenance::TxnProvenance;
 use crate::state::unsynced::UnsyncedChanges;
 use purlin_base::types::{LeaderEpoch, Offset};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-/// One partition's log. It appends, reads and truncates. Other jobs belong to views that borrow
-/// some of its fields, such as [`Self::flushing`], [`Self::checkpointer`] and [`Self::repairer`].
+/// One partition's log. It appends, reads and truncates. Its state is divided among types that each
+/// keep their own invariant. A job that spans several of them belongs to a view that borrows those,
+/// such as [`Self::flushing`], [`Self::checkpointer`] and [`Self::repairer`].
 #[derive(Debug)]
 pub struct Log {
     /// Where the log is stored, and whether that storage has failed.
@@ -61,14 +64,12 @@ pub struct Log {
     /// How far compaction has got.
     pub(crate) compacted: CompactionProgress,
     /// Old segments that compaction has replaced, while their files may still be there.
-    pub(crate) replaced: Option<ReplacedSegments>,
+    pub(crate) replacement: PendingReplacement,
     /// When this process saw the log's offsets. Retention uses these times for segments whose own
     /// times were taken while a node's clock was wrong.
     pub(crate) observed_times: ObservedTimes,
-    /// Recovery compares the batches' leader epochs with those that the node had recorded as
-    /// flushed. This is the offset from which they differ, if any. The files may then be an older
-    /// copy of the log.
-    pub(crate) diverges_at: Option<Offset>,
+    /// The offset from which recovery found that the files may be an older copy of the log.
+    pub(crate) divergence: Divergence,
 }
 
 impl Drop for Log {
@@ -155,7 +156,7 @@ impl Log {
     /// offset at which this log may diverge. If the files were replaced by an older copy, they can
     /// hold records below `stored` that were never committed.
     pub fn confirmed_high_watermark(&self, stored: Offset) -> Offset {
-        self.diverges_at.filter(|_| self.dir.has_peers).map_or(stored, |at| at.min(stored))
+        if self.dir.has_peers { self.divergence.cap(stored) } else { stored }
     }
 
     /// The leader epochs that have records, each with its first offset.
@@ -198,14 +199,22 @@ impl Log {
     /// Returns a view of the log that can change its segment files.
     pub(crate) fn editor(&mut self) -> Editor<'_> {
         let Self {
-            dir, segments, corruption, replaced, unsynced, tail, rewrites, wal_member, ..
+            dir,
+            segments,
+            corruption,
+            replacement,
+            unsynced,
+            tail,
+            rewrites,
+            wal_member,
+            ..
         } = self;
         let checkpoints = &mut self.checkpoints;
         Editor {
             dir,
             segments,
             corruption,
-            replaced,
+            replacement,
             unsynced,
             tail,
             rewrites,
@@ -257,7 +266,7 @@ impl Log {
         let indexes = active.finish().map_err(active.io())?;
         self.unsynced.note_files(indexes);
         self.derived().write_snapshot()?;
-        if self.epochs.dirty {
+        if self.epochs.is_dirty() {
             self.checkpointer().write_epochs()?;
         }
         self.flushing().flush_now()?;

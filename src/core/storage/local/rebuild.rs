@@ -3,7 +3,6 @@
 
 use super::append::aborted;
 use super::log::Log;
-use super::txn_index::TxnProvenance;
 use crate::batch::placeholder::is_filler;
 use crate::batch::records;
 use crate::config::AbortedTransaction;
@@ -16,6 +15,7 @@ use crate::segments::segment::Segment;
 use crate::state::checkpoints::RecoveryCheckpoint;
 use crate::state::producers::{self, Producers};
 use crate::state::tail::Tail;
+use crate::state::txn_provenance::TxnProvenance;
 use crate::state::unsynced::UnsyncedChanges;
 use purlin_base::env::disk::OpenMode;
 use purlin_base::protocol::records::BatchHeader;

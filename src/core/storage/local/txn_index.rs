@@ -153,36 +153,6 @@ pub(crate) fn parse_checksums(bytes: &[u8]) -> Option<BTreeMap<Offset, (u64, u32
     parse_rows(std::str::from_utf8(bytes).ok()?)?.into_iter().map(parse).collect()
 }
 
-/// What a log's producer state and transaction indexes were derived from.
-#[derive(Debug, Default)]
-pub(crate) struct TxnProvenance {
-    /// The checksum of the content of `txnindex-checksums`, if that file exists.
-    checksums_crc: Option<u32>,
-    /// The lowest offset from which producer state was rebuilt from the segments. It only falls.
-    replayed_from: Option<Offset>,
-}
-
-impl TxnProvenance {
-    pub(crate) fn has_checksums(&self) -> bool {
-        self.checksums_crc.is_some()
-    }
-
-    pub(crate) fn note_replay(&mut self, from: Offset) {
-        self.replayed_from = Some(self.replayed_from.map_or(from, |lowest| lowest.min(from)));
-    }
-
-    /// Whether the producer state depends on batches that were read below `end`.
-    pub(crate) fn was_replayed_below(&self, end: Offset) -> bool {
-        self.replayed_from.is_some_and(|from| from < end)
-    }
-
-    /// Records the content of `txnindex-checksums` as it was found when the log was opened, or
-    /// `None` if the file is absent.
-    pub(crate) fn note_checksums(&mut self, file: Option<&[u8]>) {
-        self.checksums_crc = file.map(crc32c::crc32c);
-    }
-}
-
 impl DerivedState<'_> {
     /// Prepares a producer snapshot by setting `Producers::had_markers`. If the indexes and
     /// `txnindex-checksums` are all deleted, only the snapshot tells recovery to rebuild them. So
@@ -191,7 +161,7 @@ impl DerivedState<'_> {
     pub(crate) fn note_txn_indexes(&mut self) {
         let is_needed =
             self.dir.has_full_layout() && self.segments.iter().any(|segment| segment.has_txn_index);
-        self.producers.had_markers = is_needed && !self.producers.has_producer_with_marker();
+        self.producers.note_txn_indexes(is_needed);
     }
 
     /// Replaces the index of the segment at `segment_index`. The next flush syncs it.
@@ -223,15 +193,13 @@ impl DerivedState<'_> {
         self.segments[segment_index].files.set_txn_index_suspect(true);
         let path = self.dir.join(CHECKSUMS_FILE);
         let text = self.segments.txn_checksums_text();
-        self.txn_provenance.checksums_crc = Some(crc32c::crc32c(text.as_bytes()));
+        self.txn_provenance.note_checksums(text.as_bytes());
         replace_small(&*self.dir.disk, &path, text.as_bytes()).map_err(Error::io(&path))
     }
 
     /// Writes `txnindex-checksums` if its content has changed, as it does after a compaction.
     pub(crate) fn update_txn_checksums(&mut self) {
-        if self.txn_provenance.checksums_crc
-            != Some(crc32c::crc32c(self.segments.txn_checksums_text().as_bytes()))
-        {
+        if !self.txn_provenance.checksums_match(self.segments.txn_checksums_text().as_bytes()) {
             self.record_txn_checksums();
         }
     }
@@ -243,14 +211,13 @@ impl DerivedState<'_> {
             return;
         }
         let path = self.dir.join(CHECKSUMS_FILE);
-        let is_needed = self.txn_provenance.checksums_crc.is_some()
+        let is_needed = self.txn_provenance.has_checksums()
             || self.segments.iter().any(|segment| segment.has_txn_index)
             || self.producers.has_markers();
         if !is_needed {
             return;
         }
         let text = self.segments.txn_checksums_text();
-        let crc = Some(crc32c::crc32c(text.as_bytes()));
         // The file is not truncated first, because a crash could then leave it malformed, and the
         // next start would have to read the whole log.
         let written = self.dir.disk.open(&path, OpenMode::CreateOrWrite).and_then(|file| {
@@ -260,13 +227,12 @@ impl DerivedState<'_> {
         match written {
             Ok(file) => {
                 self.unsynced.note_files([file]);
-                self.txn_provenance.checksums_crc = crc;
+                self.txn_provenance.note_checksums(text.as_bytes());
             }
-            // The error is only logged, because a full disk must not fail a start or a stop. The
-            // dummy checksum makes the next update try again.
+            // The error is only logged, because a full disk must not fail a start or a stop.
             Err(error) => {
                 purlin_base::warn!(%error, path = %path.display(), "no checksums were written");
-                self.txn_provenance.checksums_crc = Some(0);
+                self.txn_provenance.note_failed_write();
             }
         }
         self.unsynced.note_dir_change();

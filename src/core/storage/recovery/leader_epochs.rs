@@ -161,7 +161,7 @@ impl Recovery {
                 upto = upto.max(end);
             }
         }
-        let upto = log.diverges_at.map_or(upto, |divergence_offset| divergence_offset.min(upto));
+        let upto = log.divergence.cap(upto);
         log.corruption.prove_epochs(upto, log.segments.end());
     }
 

@@ -24,6 +24,7 @@ use crate::local::log::Log;
 use crate::segments::ledger::{CorruptionKind, CorruptionLedger};
 use crate::segments::list::Segments;
 use crate::segments::segment::Segment;
+use crate::state::divergence::Divergence;
 use crate::state::epochs::Epochs;
 use crate::state::producers::Producers;
 use crate::state::tail::Tail;
@@ -131,12 +132,12 @@ impl Log {
             readers: Arc::default(),
             rewrites: Default::default(),
             unsynced: Default::default(),
-            diverges_at: None,
+            divergence: Divergence::default(),
             checkpoints: Default::default(),
             corruption,
             txn_provenance: Default::default(),
             compacted: Default::default(),
-            replaced: None,
+            replacement: Default::default(),
             wal_member,
             observed_times: Default::default(),
         };
@@ -179,8 +180,8 @@ impl Recovery {
         let partition_id = self.log.dir.partition_id;
         let starts = self.log.dir.shared.epoch_starts.of(partition_id)?;
         self.recover()?;
-        self.log.diverges_at =
-            self.durable.and_then(|durable| self.divergence_offset(durable, &starts));
+        let diverges_at = self.durable.and_then(|durable| self.divergence_offset(durable, &starts));
+        self.log.divergence = Divergence::new(diverges_at);
         self.log.dir.shared.epoch_starts.remove_from(partition_id, self.log.segments.end())?;
         if partition_id.is_some() && self.log.dir.has_full_layout() {
             ignore_disk_full(self.log.dir.shared.epoch_starts.prepare())?;

@@ -18,7 +18,9 @@ impl Recovery {
     /// transaction index is malformed, altered, missing or without a checksum.
     pub(crate) fn load_txn_checksums(&mut self) -> Result<Option<usize>, Error> {
         let bytes = self.log.dir.read_optional_file(&self.log.dir.join(CHECKSUMS_FILE))?;
-        self.log.txn_provenance.note_checksums(bytes.as_deref());
+        if let Some(content) = &bytes {
+            self.log.txn_provenance.note_checksums(content);
+        }
         let Some(rows) = bytes.as_deref().map_or(Some(BTreeMap::new()), parse_checksums) else {
             // The checksums are unreadable, so a row is written that marks all indexes for a
             // rebuild. The file is replaced by a new one, because the old one may lie on a bad disk

@@ -12,6 +12,7 @@ use crate::directory::segment_files::SegmentFiles;
 use crate::directory::wal::WalMember;
 use crate::error::Error;
 use crate::state::checkpoints::Checkpoints;
+use crate::state::replacement::PendingReplacement;
 use crate::state::rewrite_counter::{RewriteCounter, RewriteWatch};
 use crate::state::tail::Tail;
 use crate::state::unsynced::UnsyncedChanges;
@@ -25,13 +26,13 @@ pub(crate) struct Editor<'a> {
     /// The ranges of the log that are known to be corrupt.
     pub(crate) corruption: &'a mut CorruptionLedger,
     /// The segments that compaction has replaced, if their files are not deleted yet.
-    pub(crate) replaced: &'a mut Option<ReplacedSegments>,
+    pub(crate) replacement: &'a mut PendingReplacement,
     /// What has changed since the last flush began.
     pub(crate) unsynced: &'a mut UnsyncedChanges,
     /// The log's recent batches, which are kept in memory.
     pub(crate) tail: &'a Tail,
     /// Counts the log's truncations, repairs and replaced segments, so that readers notice them.
-    pub(crate) rewrites: &'a RewriteCounter,
+    pub(crate) rewrites: &'a mut RewriteCounter,
     /// The log's state in the write-ahead log that it shares with other logs, if it uses one.
     pub(crate) wal_member: &'a Option<Arc<WalMember>>,
     pub(crate) checkpoints: &'a mut Checkpoints,
@@ -84,13 +85,4 @@ impl Editor<'_> {
     pub(crate) fn prune_corruption_ledger(&mut self) -> Result<(), Error> {
         self.corruption.prune_and_save(self.segments, self.dir)
     }
-}
-
-/// Segments that compaction has replaced, and whose files may not be deleted yet.
-#[derive(Debug)]
-pub(crate) struct ReplacedSegments {
-    /// The base offset of the segment that replaced them.
-    pub(crate) by: Offset,
-    /// The base offsets of the replaced segments.
-    pub(crate) covered: Vec<Offset>,
 }

@@ -52,7 +52,7 @@ pub(crate) fn successor_confirms_epoch(
 pub struct Epochs {
     entries: Vec<(LeaderEpoch, Offset)>,
     /// Whether the file is older than the entries.
-    pub(crate) dirty: bool,
+    dirty: bool,
     /// The offset from which the file may give wrong epochs, or `None` if it gives none.
     unsaved_from: Option<Offset>,
     /// Counts the changes, so that `note_saved` notices a change that happened while the file was
@@ -74,6 +74,11 @@ impl Epochs {
             epochs.entries.push(entry);
         }
         Some(epochs)
+    }
+
+    /// Whether the file is older than the entries.
+    pub(crate) fn is_dirty(&self) -> bool {
+        self.dirty
     }
 
     /// Where the batches have to be read at recovery, since the file may be wrong from there on.

@@ -20,7 +20,8 @@ pub(crate) struct RewriteWatch {
 }
 
 impl RewriteCounter {
-    pub(crate) fn increment(&self) {
+    /// Counts a rewrite. The borrow is exclusive, so that a view that only watches cannot do so.
+    pub(crate) fn increment(&mut self) {
         self.0.fetch_add(1, Ordering::AcqRel);
     }
 

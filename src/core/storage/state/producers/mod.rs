@@ -178,7 +178,7 @@ pub struct Producers {
     being_verified: BTreeMap<ProducerId, (ProducerEpoch, Sequence)>,
     /// Whether the log has markers of producers that have expired. A snapshot stores this as a row
     /// without a producer id.
-    pub(crate) had_markers: bool,
+    had_markers: bool,
     /// The offset after the last marker that was appended or replayed.
     marker_end: Option<Offset>,
 }
@@ -506,6 +506,12 @@ impl Producers {
         if !self.keys.insert_if_key(row.id, &producer) {
             self.by_id.get_or_insert(row.id, producer);
         }
+    }
+
+    /// Records whether the next snapshot must show that the log has transaction indexes. A producer
+    /// with a marker shows that already, so the extra row is stored only if there is none.
+    pub(crate) fn note_txn_indexes(&mut self, has_indexes: bool) {
+        self.had_markers = has_indexes && !self.has_producer_with_marker();
     }
 
     /// Whether any producer, remembered or expired, has written a transaction marker.
