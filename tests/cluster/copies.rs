@@ -136,7 +136,7 @@ fn soak_nodes_that_swap_addresses_and_an_old_image_of_a_dead_one_start_unaided()
     let home = scratch("moves-");
     let dirs: Vec<PathBuf> = (1..=3).map(|id| home.path().join(format!("node-{id}"))).collect();
     let locations = dirs.iter().map(|dir| NodeLocation::loopback(dir)).collect();
-    let mut old = Cluster::at(locations).start();
+    let mut old = Cluster::at(locations).start_cluster();
     old.fill_with("t", &[1, 2, 3], RECORDS);
     let old_image = image(old.node(3));
     old.produce("t", "three\n");

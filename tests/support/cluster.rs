@@ -1,88 +1,20 @@
 //! Several nodes of one cluster, each a process of its own, and what they say of themselves.
 
 use super::direct::Direct;
-use super::link::Links;
+use super::launcher::Launcher;
 use super::load::native;
-use super::ports::Ports;
 use super::shell::run;
-use super::{Node, NodeLocation, Ready, binary, purlin, scratch, try_http_get};
+use super::{Node, NodeLocation, Ready, purlin, scratch, try_http_get};
 use crate::wait::Wait;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::elect_leaders::ElectLeadersRequest;
 use purlin_base::protocol::messages::metadata::{MetadataRequest, MetadataResponse};
 use purlin_client_core::admin::{Admin, NewTopic};
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// How long an administrative answer may take.
 const RESPONSE_LIMIT: Duration = Duration::from_secs(30);
-
-/// The options of a cluster. Begin with [`Cluster::builder`] or [`Cluster::at`].
-#[must_use]
-pub struct ClusterBuilder {
-    /// Where each node runs; the first one creates the cluster.
-    locations: Vec<NodeLocation>,
-    scratch: Option<tempfile::TempDir>,
-    binary: PathBuf,
-    flags: Vec<String>,
-}
-
-impl ClusterBuilder {
-    /// Runs this binary, such as an earlier release, instead of the one under test.
-    pub fn binary(mut self, binary: &Path) -> Self {
-        binary.clone_into(&mut self.binary);
-        self
-    }
-
-    /// Adds arguments for every node.
-    pub fn flags(mut self, flags: Vec<String>) -> Self {
-        self.flags.extend(flags);
-        self
-    }
-
-    /// As [`Self::flags`], for borrowed arguments.
-    pub fn args(self, args: &[&str]) -> Self {
-        self.flags(args.iter().map(|word| (*word).to_owned()).collect())
-    }
-
-    /// Starts the nodes one after the other, with `node init` and `node join`.
-    pub fn start(self) -> Cluster {
-        self.start_through(None)
-    }
-
-    /// As [`Self::start`], with node-to-node traffic going through links that can be delayed.
-    pub fn start_linked(self) -> (Cluster, Links) {
-        let mut links = Links::default();
-        let cluster = self.start_through(Some(&mut links));
-        (cluster, links)
-    }
-
-    fn start_through(self, mut links: Option<&mut Links>) -> Cluster {
-        let mut nodes = Vec::new();
-        let mut seed: Option<String> = None;
-        for location in self.locations {
-            let ports = Ports::reserve();
-            let [_, rpc, _] = ports.addresses(&location.ip);
-            let relay = links.as_mut().map(|links| links.relay_to(&rpc));
-            let mut flags = self.flags.clone();
-            if let Some(relay) = &relay {
-                flags.extend(["--advertise-rpc".to_owned(), relay.clone()]);
-            }
-            let builder = Node::at(location).binary(&self.binary).ports(ports).flags(flags);
-            let node = match seed.as_deref() {
-                None => builder.start(&["init"]),
-                Some(seed) => builder.start(&["join", "--seed", seed]),
-            };
-            // A node that loses its controller tries its seed, so that must not bypass the link.
-            seed = seed.or(relay).or_else(|| Some(node.ready().rpc.clone()));
-            nodes.push(node);
-        }
-        let cluster = Cluster { nodes, scratch: self.scratch };
-        cluster.wait_for_voters();
-        cluster
-    }
-}
 
 /// The nodes. Dropping it kills the processes and, unless a test is failing, removes their data.
 pub struct Cluster {
@@ -112,20 +44,24 @@ impl Cluster {
 
     /// As [`Self::start`], with arguments that each node gets.
     pub fn start_with(nodes: usize, extra: &[&str]) -> Self {
-        Self::builder(nodes).args(extra).start()
+        Self::builder(nodes).args(extra).start_cluster()
     }
 
     /// Begins a cluster of this many nodes on the loopback, in a scratch directory.
-    pub fn builder(nodes: usize) -> ClusterBuilder {
+    pub fn builder(nodes: usize) -> Launcher {
         let scratch = scratch("cluster-");
         let location = |n: usize| NodeLocation::loopback(&scratch.path().join(format!("node-{n}")));
-        let builder = Self::at((1..=nodes).map(location).collect());
-        ClusterBuilder { scratch: Some(scratch), ..builder }
+        let locations = (1..=nodes).map(location).collect();
+        Launcher::new(locations, Some(scratch))
     }
 
     /// Begins a cluster with a node at each location.
-    pub fn at(locations: Vec<NodeLocation>) -> ClusterBuilder {
-        ClusterBuilder { locations, scratch: None, binary: binary(), flags: Vec::new() }
+    pub fn at(locations: Vec<NodeLocation>) -> Launcher {
+        Launcher::new(locations, None)
+    }
+
+    pub(crate) fn new(nodes: Vec<Node>, scratch: Option<tempfile::TempDir>) -> Self {
+        Self { nodes, scratch }
     }
 
     /// Adds a node that has joined.
@@ -150,7 +86,7 @@ impl Cluster {
 
     /// These nodes, which somebody else has brought together.
     pub fn of(nodes: Vec<Node>) -> Self {
-        Self { nodes, scratch: None }
+        Self::new(nodes, None)
     }
 
     /// The nodes, in the order of their start.

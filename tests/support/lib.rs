@@ -1,5 +1,5 @@
-//! What the test binaries share. [`node`] launches the real binary, [`wire`] runs a node in the
-//! test's own process, and [`wait`] polls. This crate holds no tests.
+//! What the test binaries share. [`launcher`] starts nodes, as processes or in the test's own
+//! process, and [`wait`] polls. This crate holds no tests.
 
 pub mod broker;
 #[cfg(feature = "librdkafka")]
@@ -11,6 +11,7 @@ pub mod data;
 pub mod direct;
 pub mod findings;
 pub mod fuzz;
+pub mod launcher;
 pub mod link;
 pub mod load;
 pub mod mirror;

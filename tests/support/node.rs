@@ -1,11 +1,11 @@
-//! Starts nodes as processes. [`NodeBuilder`] makes every such command line, and a [`Node`] is a
-//! process that has become ready.
+//! A [`Node`] is a process that a [`Launcher`] has started, and that has become ready.
 
 use crate::commands::finish;
+use crate::launcher::{Launcher, node_command};
 use crate::ports::Ports;
 use crate::shell::{Guard, Output};
 use crate::wait::Wait;
-use crate::{binary, command_of, http_get, rss_bytes, scratch, send_signal};
+use crate::{http_get, rss_bytes, scratch, send_signal};
 use std::io::{BufRead as _, BufReader, Read, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -26,84 +26,6 @@ static SUITE_SETTINGS: OnceLock<&[(&str, &str)]> = OnceLock::new();
 /// Gives these settings to every new [`Node`] of this process, unless its test names the key.
 pub fn set_suite_settings(settings: &'static [(&str, &str)]) {
     SUITE_SETTINGS.set(settings).expect("only one call");
-}
-
-/// `purlin node HOW…` at a place, with its addresses for clients, nodes and operators.
-/// An address in `how` replaces the one given here.
-fn command(binary: &Path, location: &NodeLocation, addresses: [&str; 3], how: &[&str]) -> Command {
-    let mut command = command_of(binary, &location.within);
-    command.arg("node").args(how).arg("--data-dir").arg(&location.data).stdin(Stdio::null());
-    // `--kafka` would move the first listener.
-    let has_listeners = how.iter().any(|word| word.starts_with("listeners="));
-    for (flag, address) in ["--kafka", "--rpc", "--admin"].into_iter().zip(addresses) {
-        if !(how.contains(&flag) || flag == "--kafka" && has_listeners) {
-            command.args([flag, address]);
-        }
-    }
-    command
-}
-
-/// The options of a node process. Begin with [`Node::in_dir`] or [`Node::at`].
-#[must_use]
-pub struct NodeBuilder {
-    binary: PathBuf,
-    location: NodeLocation,
-    ports: Option<Ports>,
-    flags: Vec<String>,
-}
-
-impl NodeBuilder {
-    /// Runs this binary, such as an earlier release, instead of the one under test.
-    pub fn binary(mut self, binary: &Path) -> Self {
-        binary.clone_into(&mut self.binary);
-        self
-    }
-
-    /// Uses these ports instead of free ones.
-    pub fn ports(mut self, ports: Ports) -> Self {
-        self.ports = Some(ports);
-        self
-    }
-
-    /// Adds arguments, which restarts get too.
-    pub fn flags(mut self, flags: Vec<String>) -> Self {
-        self.flags.extend(flags);
-        self
-    }
-
-    /// Runs `purlin node HOW…`, and waits until the node is ready.
-    pub fn start(self, how: &[&str]) -> Node {
-        let Self { binary, location, ports, flags: extra } = self;
-        let ports = ports.unwrap_or_else(Ports::reserve);
-        let log = Arc::new(Mutex::new(Vec::new()));
-        let flags = [suite_flags(how, &extra), extra.clone()].concat();
-        let (child, ready) = launch(&binary, how, &location, &ports, &flags, &log);
-        Node { child, binary, ports, ready, location, log, extra, scratch: None }
-    }
-
-    /// `purlin node HOW…`, for a test that runs it itself. Without ports, the kernel chooses them.
-    pub fn command(&self, how: &[&str]) -> Command {
-        match &self.ports {
-            Some(ports) => self.command_on(ports, how),
-            None => {
-                let any_port = format!("{}:0", self.location.ip);
-                self.command_at([any_port.as_str(); 3], how)
-            }
-        }
-    }
-
-    /// As [`Self::command`], on ports that the test keeps.
-    pub fn command_on(&self, ports: &Ports, how: &[&str]) -> Command {
-        let addresses = ports.addresses(&self.location.ip);
-        self.command_at(addresses.each_ref().map(String::as_str), how)
-    }
-
-    /// As [`Self::command`], with these addresses for clients, nodes and operators.
-    pub fn command_at(&self, addresses: [&str; 3], how: &[&str]) -> Command {
-        let mut command = command(&self.binary, &self.location, addresses, how);
-        command.args(&self.flags);
-        command
-    }
 }
 
 /// Runs a start that must end before the node is ready.
@@ -190,20 +112,33 @@ impl Node {
     /// `purlin node init` in a fresh directory, on free ports, with `extra` arguments.
     pub fn init(extra: &[&str]) -> Self {
         let scratch = scratch("node-");
-        let extra: Vec<String> = extra.iter().map(|word| (*word).to_owned()).collect();
-        let mut node = Self::in_dir(&scratch.path().join("data")).flags(extra).start(&["init"]);
-        node.scratch = Some(scratch);
-        node
+        let location = NodeLocation::loopback(&scratch.path().join("data"));
+        Launcher::new(vec![location], Some(scratch)).args(extra).start(&["init"])
     }
 
     /// Begins a node on the loopback, with this data directory.
-    pub fn in_dir(data: &Path) -> NodeBuilder {
+    pub fn in_dir(data: &Path) -> Launcher {
         Self::at(NodeLocation::loopback(data))
     }
 
     /// Begins a node at a location.
-    pub fn at(location: NodeLocation) -> NodeBuilder {
-        NodeBuilder { binary: binary(), location, ports: None, flags: Vec::new() }
+    pub fn at(location: NodeLocation) -> Launcher {
+        Launcher::new(vec![location], None)
+    }
+
+    /// Runs `purlin node HOW…`, and waits until the node is ready. Restarts get `extra` too.
+    pub(crate) fn launch(
+        binary: PathBuf,
+        location: NodeLocation,
+        ports: Ports,
+        extra: Vec<String>,
+        how: &[&str],
+        scratch: Option<tempfile::TempDir>,
+    ) -> Self {
+        let log = Arc::new(Mutex::new(Vec::new()));
+        let flags = [suite_flags(how, &extra), extra.clone()].concat();
+        let (child, ready) = launch(&binary, how, &location, &ports, &flags, &log);
+        Self { child, binary, ports, ready, location, log, extra, scratch }
     }
 
     /// Later starts use this binary.
@@ -287,7 +222,7 @@ impl Node {
     /// `purlin node HOW…` for this node's directory and addresses.
     pub fn command(&self, how: &[&str]) -> Command {
         let Ready { kafka, rpc, admin, .. } = &self.ready;
-        command(&self.binary, &NodeLocation::loopback(self.data()), [kafka, rpc, admin], how)
+        node_command(&self.binary, &NodeLocation::loopback(self.data()), [kafka, rpc, admin], how)
     }
 
     /// Starts the stopped node without waiting for it. Its output goes to [`Self::spawned_log`].
@@ -358,7 +293,7 @@ fn launch(
     log: &Arc<Mutex<Vec<String>>>,
 ) -> (Child, Ready) {
     let addresses = ports.addresses(&location.ip);
-    let mut child = command(binary, location, addresses.each_ref().map(String::as_str), how)
+    let mut child = node_command(binary, location, addresses.each_ref().map(String::as_str), how)
         .args(extra)
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())

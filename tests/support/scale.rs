@@ -100,7 +100,8 @@ pub fn outnumber_descriptors(total: i32, limit: usize, idle: usize) {
         "purlin.metadata.election.timeout.ms=4000",
     ];
     let extra = settings.iter().flat_map(|setting| ["--set", setting]).map(str::to_owned).collect();
-    let mut cluster = Cluster::at(["1", "2", "3"].map(location).into()).flags(extra).start();
+    let mut cluster =
+        Cluster::at(["1", "2", "3"].map(location).into()).flags(extra).start_cluster();
 
     // These clients come first, and the logs get what they leave.
     let mut clients: Vec<_> = (0..idle).map(|_| connect(&cluster.nodes()[0])).collect();

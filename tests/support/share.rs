@@ -22,8 +22,8 @@ use purlin_base::types::{Offset, PartitionIndex};
 use purlin_node::RunningNode;
 use purlin_settings::config::StartMode;
 
-use crate::msg;
-use crate::wire::{Client, InProcess, Topic, eventually, fresh_name, now};
+use crate::wire::{Client, Topic, eventually, fresh_name, now};
+use crate::{Node, msg};
 
 pub const OK: ErrorCode = ErrorCode::None;
 pub const GAP: i8 = 0;
@@ -48,7 +48,7 @@ pub fn start(dir: &Path, seed: Option<&RunningNode>, more: &[(&str, &str)]) -> R
         ("group.share.record.lock.duration.ms", "60000"),
         ("log.cleaner.backoff.ms", "50"),
     ];
-    InProcess::new(mode, dir).settings(&settings).settings(more).seed(seed).start()
+    Node::in_dir(dir).settings(&settings).settings(more).start_in_process(mode, seed)
 }
 
 /// The Kafka and admin addresses of the node that these tests share.

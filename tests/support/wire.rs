@@ -1,5 +1,6 @@
 //! A node to test against, and a client without manners of its own.
 
+use crate::Node;
 use crate::wait::Wait;
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -25,7 +26,7 @@ use purlin_base::types::{
     LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TimestampMs, TopicId,
 };
 use purlin_node::RunningNode;
-use purlin_settings::config::{HostPort, NodeConfig, StartMode};
+use purlin_settings::config::StartMode;
 
 /// How long a test waits for an answer before it counts as none.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -40,7 +41,9 @@ impl TestNode {
     /// A new node with settings under Kafka's names.
     pub fn start(settings: &[(&str, &str)]) -> Self {
         let directory = tempfile::tempdir().expect("a directory");
-        let node = InProcess::new(StartMode::Init, directory.path()).settings(settings).start();
+        let node = Node::in_dir(directory.path())
+            .settings(settings)
+            .start_in_process(StartMode::Init, None);
         Self { node: Some(node), directory }
     }
 
@@ -52,22 +55,25 @@ impl TestNode {
     /// As [`Self::restart`], with other settings.
     pub fn restart_with(&mut self, settings: &[(&str, &str)]) {
         self.node.take().expect("running").stop().expect("a clean stop");
-        self.node = Some(
-            InProcess::new(StartMode::Start, self.directory.path()).settings(settings).start(),
-        );
+        self.start_again(settings);
     }
 
     /// As [`Self::restart`], for a node that cannot stop cleanly because a log failed.
     pub fn restart_after_failure(&mut self) {
         let _ = self.node.take().expect("running").stop();
-        self.node = Some(InProcess::new(StartMode::Start, self.directory.path()).start());
+        self.start_again(&[]);
     }
 
     /// As [`Self::restart`], and runs `change` while the node is down.
     pub fn restart_around(&mut self, change: impl FnOnce()) {
         self.node.take().expect("running").stop().expect("a clean stop");
         change();
-        self.node = Some(InProcess::new(StartMode::Start, self.directory.path()).start());
+        self.start_again(&[]);
+    }
+
+    fn start_again(&mut self, settings: &[(&str, &str)]) {
+        let launcher = Node::in_dir(self.directory.path()).settings(settings);
+        self.node = Some(launcher.start_in_process(StartMode::Start, None));
     }
 
     /// The directory of the topic's partition 0.
@@ -91,54 +97,6 @@ impl Drop for TestNode {
             let _ = node.stop();
         }
     }
-}
-
-/// The options of a node that runs in this process, on free ports.
-#[must_use]
-pub struct InProcess {
-    config: NodeConfig,
-}
-
-impl InProcess {
-    /// Begins a node with this data directory.
-    pub fn new(mode: StartMode, directory: &std::path::Path) -> Self {
-        let mut config = NodeConfig::new(mode, directory.to_owned());
-        config.kafka = loopback(0);
-        config.rpc = loopback(0);
-        config.admin = loopback(0);
-        Self { config }
-    }
-
-    /// Adds settings under Kafka's names.
-    pub fn settings(self, settings: &[(&str, &str)]) -> Self {
-        let mut config = self.config;
-        for (name, value) in settings {
-            config.broker.set(name, value);
-        }
-        Self { config }
-    }
-
-    /// Adds a seed, if there is one.
-    pub fn seed(mut self, seed: Option<&RunningNode>) -> Self {
-        self.config.seeds.extend(seed.map(|seed| loopback(seed.rpc_address().port())));
-        self
-    }
-
-    /// Puts the node in a rack.
-    pub fn rack(mut self, rack: String) -> Self {
-        self.config.rack = Some(rack);
-        self
-    }
-
-    /// Starts the node, and waits until it serves.
-    pub fn start(self) -> RunningNode {
-        let config = self.config;
-        purlin_node::start(config).expect("the node starts")
-    }
-}
-
-fn loopback(port: u16) -> HostPort {
-    HostPort { host: "127.0.0.1".to_owned(), port }
 }
 
 /// The node that tests share when they need nothing special.

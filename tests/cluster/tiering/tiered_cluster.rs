@@ -87,7 +87,7 @@ impl TieredCluster {
             .filter(is_kept)
             .chain(settings.split_whitespace().filter(|it| it.contains('=')));
         let extra = words.map(|word| format!("--set={word}")).collect();
-        let cluster = Cluster::at((1..=nodes).map(location).collect()).flags(extra).start();
+        let cluster = Cluster::at((1..=nodes).map(location).collect()).flags(extra).start_cluster();
         Self { cluster, s3, _dir: dir }
     }
 

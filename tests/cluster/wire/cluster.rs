@@ -9,8 +9,9 @@ use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::NodeId;
 use purlin_node::RunningNode;
 use purlin_settings::config::StartMode;
+use purlin_test_support::Node;
 
-use crate::harness::{Client, InProcess, Topic, create_request, eventually, fresh_name};
+use crate::harness::{Client, Topic, create_request, eventually, fresh_name};
 
 /// Nodes 1, 2 and 3, in racks `rack-1`, `rack-2` and `rack-3`.
 pub(crate) struct TestCluster {
@@ -27,10 +28,9 @@ impl TestCluster {
             let directory = tempfile::tempdir().expect("a directory");
             let seed = cluster.nodes.first().and_then(Option::as_ref);
             let mode = if seed.is_none() { StartMode::Init } else { StartMode::Join };
-            let running = InProcess::new(mode, directory.path())
+            let running = Node::in_dir(directory.path())
                 .rack(format!("rack-{id}"))
-                .seed(seed)
-                .start();
+                .start_in_process(mode, seed);
             cluster.addresses.push(running.kafka_address());
             cluster.nodes.push(Some(running));
             cluster._directories.push(directory);

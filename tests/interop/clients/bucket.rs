@@ -282,7 +282,9 @@ fn tiered_cluster(server: &Server, dir: &std::path::Path) -> Cluster {
         "offsets.topic.num.partitions=3",
         "transaction.state.log.num.partitions=3",
     ];
-    Cluster::at(locations.collect()).flags(settings.map(|it| format!("--set={it}")).into()).start()
+    Cluster::at(locations.collect())
+        .flags(settings.map(|it| format!("--set={it}")).into())
+        .start_cluster()
 }
 
 #[test]

@@ -185,7 +185,7 @@ fn assert_node_3_is_refused(cluster: &mut Cluster) {
 #[test]
 fn previous_loses_nothing_forward_back_forward_and_finalised() {
     let released = released();
-    let cluster = Cluster::builder(3).binary(&released).start();
+    let cluster = Cluster::builder(3).binary(&released).start_cluster();
     cluster.create_topic(TOPIC, 6, 3, &[("min.insync.replicas", "2"), ("segment.ms", "5000")]);
     let run = Run::start(&cluster.clients(), Plan { rate: 300, ..Plan::native(TOPIC, 6) });
     cluster.create_topic(TRANSACTED, 3, 3, &[]);
@@ -279,7 +279,7 @@ fn previous_admits_a_secure_node_only_once_it_has_finalised_an_old_fixture() {
 
 #[test]
 fn older_does_not_roll_but_migrates_once_it_is_stopped() {
-    let mut cluster = Cluster::builder(3).binary(&released()).start();
+    let mut cluster = Cluster::builder(3).binary(&released()).start_cluster();
     cluster.create_topic(TOPIC, 6, 3, &[("min.insync.replicas", "2")]);
     let run = Run::start(&cluster.clients(), Plan { rate: 300, ..Plan::native(TOPIC, 6) });
     run.load.wait_for_more(300, LIMIT);

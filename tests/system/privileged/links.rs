@@ -34,7 +34,7 @@ fn with_cluster(nodes: usize, body: impl FnOnce(&NamespacedCluster)) {
         let location =
             |node: usize| network.location(node, &folder.path().join(format!("node-{node}")));
         let locations = (1..=nodes).map(location).collect();
-        let cluster = Cluster::at(locations).start();
+        let cluster = Cluster::at(locations).start_cluster();
         assert_eq!(cluster.ids(), (1..=nodes as i32).collect::<Vec<_>>());
         cluster.create_topic(TOPIC, PARTITIONS, 3, &[("min.insync.replicas", "2")]);
         #[cfg(feature = "librdkafka")]

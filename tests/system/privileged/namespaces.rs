@@ -108,7 +108,7 @@ fn splits() {
     let location =
         |node: usize| network.location(node, &folder.path().join(format!("node-{node}")));
     let flags = ["--set", "purlin.metadata.voters=5"];
-    let mut cluster = Cluster::at((1..=NODES).map(location).collect()).args(&flags).start();
+    let mut cluster = Cluster::at((1..=NODES).map(location).collect()).args(&flags).start_cluster();
     cluster.create_topic(TOPIC, PARTITIONS, 3, &[("min.insync.replicas", "2")]);
     let load = Plan { rate: 200, ..Plan::new(TOPIC, PARTITIONS).impatient().lingering(200) };
     let run = Run::start(&cluster.clients(), load);

@@ -52,7 +52,7 @@ impl Bench {
         let direct =
             (setting("PURLIN_POWER_DIRECT", 0) > 0).then_some("--set=purlin.direct.writes=all");
         let extra = extra.iter().chain(&direct).map(|word| (*word).to_owned()).collect();
-        let cluster = Cluster::at(locations).flags(extra).start();
+        let cluster = Cluster::at(locations).flags(extra).start_cluster();
         Self { cluster, disks, _folder: folder, _turn: turn }
     }
 
