@@ -8,9 +8,12 @@
 //! needs a default.
 
 pub mod audit;
+pub mod events;
 pub mod findings;
 pub mod health;
+pub mod inspect;
 pub mod lag;
+pub mod load;
 pub mod losses;
 pub mod positions;
 pub mod queues;
@@ -20,6 +23,7 @@ pub mod receipts;
 pub mod redrive;
 pub mod registry;
 pub mod risks;
+pub mod slow;
 pub mod span;
 pub mod tags;
 pub mod tier_usage;

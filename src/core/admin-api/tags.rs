@@ -83,3 +83,6 @@ pub const MIRROR_TAG: u32 = 10_600;
 /// A stored offset: how many offsets were deleted from the log before the group's committed offset
 /// had passed them.
 pub const POSITION_TAG: u32 = 10_700;
+/// DescribeCluster: an `inspect::Query`, for `top`, `client list`, `cluster slow` and `cluster
+/// events`.
+pub const INSPECT_TAG: u32 = 10_800;
