@@ -32,8 +32,14 @@ impl ActivePartitions {
 }
 
 /// Whether periodic passes visit a partition. They skip only an inactive one.
+///
+/// Invariant: the partition becomes inactive as it leaves the set of active partitions, and it
+/// rejoins that set as it wakes.
 #[derive(Debug, Default)]
-pub(super) enum Activity {
+pub(super) struct Activity(Phase);
+
+#[derive(Debug, Default)]
+enum Phase {
     /// An input has arrived since the last pass.
     #[default]
     Busy,
@@ -44,9 +50,32 @@ pub(super) enum Activity {
 }
 
 impl Activity {
+    pub(super) fn is_inactive(&self) -> bool {
+        matches!(self.0, Phase::Inactive(..))
+    }
+
+    /// Notes a periodic pass. Returns whether the partition is still active, although it has had no
+    /// input for `PARTITION_QUIET_MS`.
+    pub(super) fn note_pass(&mut self, now_ms: i64) -> bool {
+        match self.0 {
+            Phase::Busy => {
+                self.0 = Phase::Quiet { since_ms: now_ms };
+                false
+            }
+            Phase::Quiet { since_ms } => now_ms - since_ms >= PARTITION_QUIET_MS,
+            Phase::Inactive(..) => false,
+        }
+    }
+
+    /// Takes the partition `key` out of `active` until its next input. It must have no work left.
+    pub(super) fn deactivate(&mut self, active: &Arc<ActivePartitions>, key: PartitionId) {
+        active.keys().remove(&key);
+        self.0 = Phase::Inactive(Arc::clone(active), key);
+    }
+
     /// Marks the partition active. This call must precede every input other than a tick.
     pub(super) fn wake(&mut self, state: &mut State, clock: &dyn Clock) {
-        if let Self::Inactive(active, key) = std::mem::take(self) {
+        if let Phase::Inactive(active, key) = std::mem::take(&mut self.0) {
             active.keys().insert(key);
             // The followers stayed caught up while the partition was inactive, but no tick recorded
             // that. Without this tick, the first new record would make them count as lagging.

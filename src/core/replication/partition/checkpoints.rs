@@ -3,7 +3,6 @@
 //! The files *derived* from the records include the indexes and the leader epoch checkpoint.
 
 use super::Partition;
-use super::activity::Activity;
 use crate::replica::{self, Role};
 use purlin_base::types::{LeaderEpoch, Offset};
 use purlin_storage::Log;
@@ -132,7 +131,7 @@ impl Checkpoints<'_> {
     fn flush_if_inactive(&self) {
         let is_due = {
             let inner = self.0.lock();
-            matches!(inner.activity, Activity::Inactive(..))
+            inner.activity.is_inactive()
                 && inner.log.as_ref().is_some_and(|log| !log.durability().is_flushed())
         };
         if is_due {

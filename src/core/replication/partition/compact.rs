@@ -12,7 +12,7 @@ use purlin_storage::Log;
 use purlin_storage::compact::{
     self, CompactTarget, CompactionLimits, CompactionStats, Dirtiness, Expiry,
 };
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// While the disk is nearly full, a log is compacted from this dirty ratio on.
 const URGENT_DIRTY_RATIO: f64 = 0.1;
@@ -29,6 +29,23 @@ pub struct CompactionNeed {
     pub has_sealed: bool,
     /// The disk may fill if this log's compaction has to wait.
     pub lacks_space: bool,
+}
+
+/// The number of compaction rounds that have ended since the replica was opened.
+///
+/// Invariant: the count rises only after a round's last change to the log. Whoever reads a count
+/// therefore also sees the changes of that many rounds.
+#[derive(Debug, Default)]
+pub(super) struct CompactionRounds(AtomicU64);
+
+impl CompactionRounds {
+    fn note_ended(&self) {
+        self.0.fetch_add(1, Ordering::Release);
+    }
+
+    fn ended(&self) -> u64 {
+        self.0.load(Ordering::Acquire)
+    }
 }
 
 /// Gives a compaction round, which is one pass over the log, access to that log. Access ends when
@@ -119,7 +136,7 @@ impl Compaction<'_> {
             other => other,
         };
         let result = compact::compact(&RoundTarget(self.0, expiry), &limits, expiry, pace);
-        self.0.compactions.fetch_add(1, Ordering::Release);
+        self.0.compaction_rounds.note_ended();
         match result {
             Ok(compacted) => Ok(compacted),
             Err(purlin_storage::Error::Moved | purlin_storage::Error::Cancelled) => Ok(None),
@@ -130,7 +147,7 @@ impl Compaction<'_> {
     /// The number of rounds that have ended since the replica was opened. Failed ones count,
     /// because they may have removed records too.
     pub fn runs(&self) -> u64 {
-        self.0.compactions.load(Ordering::Acquire)
+        self.0.compaction_rounds.ended()
     }
 
     /// Handles a failed round. Corruption is repaired from other replicas, and a failed log stops

@@ -40,6 +40,20 @@ pub struct LogSummary {
     pub corruption: Vec<CorruptRange>,
 }
 
+/// The leader epoch in which the *tail*, the records above the high watermark, was last verified.
+///
+/// Invariant: at most one verification begins in each leader epoch, so repeated reports for an
+/// election do not read the tail again.
+#[derive(Debug, Default)]
+pub(super) struct TailVerification(Option<LeaderEpoch>);
+
+impl TailVerification {
+    /// Notes that the tail is being verified in `epoch`. Returns false if that was noted before.
+    fn begin(&mut self, epoch: LeaderEpoch) -> bool {
+        self.0.replace(epoch) != Some(epoch)
+    }
+}
+
 /// Detects and records corruption in a replica's log.
 #[derive(Debug)]
 pub struct Integrity<'a>(&'a Partition);
@@ -80,7 +94,7 @@ impl Integrity<'_> {
         let mut from = {
             let mut inner = self.0.lock();
             let epoch = inner.replica.leader_epoch();
-            if !inner.log_trust.begin_verifying(epoch) || Mutant::DamagedTailOutranks.is_active() {
+            if !inner.tail_verification.begin(epoch) || Mutant::DamagedTailOutranks.is_active() {
                 return;
             }
             inner.replica.high_watermark()

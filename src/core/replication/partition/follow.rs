@@ -207,7 +207,9 @@ impl Inner {
     ) -> bool {
         self.condition.is_usable()
             && fast_path::can_extend(&self.replica, epoch, fetch_offset, log_start)
-            && self.log.as_ref().is_some_and(|log| !self.history.may_lack_tombstones(log, epoch))
+            && self.log.as_ref().is_some_and(|log| {
+                !self.full_copy.may_lack_tombstones(log, epoch, self.history.horizon())
+            })
     }
 
     fn apply_on_slow_path(
@@ -245,7 +247,7 @@ impl Inner {
         // Appending would keep what that record should have removed, so the log is copied anew.
         if let (FetchReply::Records { log_start, .. }, Some(log)) = (reply, &self.log)
             && log_actions.contains(&LogAction::Append)
-            && self.history.may_lack_tombstones(log, leader_epoch)
+            && self.full_copy.may_lack_tombstones(log, leader_epoch, self.history.horizon())
         {
             log_actions =
                 [LogAction::CopyFromScratch { at: log_start.max(log.log_start_offset()) }].into();
@@ -315,7 +317,7 @@ impl Inner {
             LogAction::Truncate { to, unclean: true }
             | LogAction::Restart { at: to, unclean: true } => Some((to, Reason::Committed)),
             LogAction::Truncate { to, .. } | LogAction::Restart { at: to, .. }
-                if self.log_trust.missed_election() =>
+                if self.commit_policy.missed_election() =>
             {
                 Some((to, Reason::Unconfirmed))
             }
@@ -405,7 +407,7 @@ impl Inner {
     pub(super) fn on_truncated(&mut self, view: LogView) {
         self.stored_recovery_point.end_truncation();
         self.log_trust.truncate(view.end);
-        self.history.on_truncated();
+        self.full_copy.on_truncated();
         self.end_refetch_if_intact();
         self.deferred.recovery_point_lowered |=
             self.stored_recovery_point.exceeds(self.recovery_point());

@@ -121,6 +121,29 @@ impl PartitionResponse {
     }
 }
 
+/// Each follower's log start, with the leader epoch in which it was reported.
+///
+/// Invariant: a report counts only in its own leader epoch, because the follower may have replaced
+/// its log since.
+#[derive(Debug, Default)]
+pub(super) struct FollowerStarts(BTreeMap<NodeId, (LeaderEpoch, Offset)>);
+
+impl FollowerStarts {
+    /// Records the follower's log start, and returns whether it has changed.
+    fn note(&mut self, follower: NodeId, epoch: LeaderEpoch, start: Offset) -> bool {
+        let reported = (epoch, start);
+        self.0.insert(follower, reported) != Some(reported)
+    }
+
+    /// The log start that `follower` reported in `epoch`, or zero if it reported none.
+    fn of(&self, follower: NodeId, epoch: LeaderEpoch) -> Offset {
+        self.0
+            .get(&follower)
+            .filter(|reported| reported.0 == epoch)
+            .map_or(Offset::ZERO, |reported| reported.1)
+    }
+}
+
 /// The leader's handling of its followers' fetches and reports.
 #[derive(Debug)]
 pub struct Followers<'a>(&'a Partition);

@@ -29,13 +29,43 @@ pub(super) struct RemoteOnlyRange {
     pub(super) max_timestamp: TimestampMs,
 }
 
+/// The leader epoch in which this follower copied its whole log from the leader, if there is one.
+///
+/// Invariant: an epoch is noted only while the log is empty, and any truncation forgets it. So in
+/// that epoch, every record of the log has come from that epoch's leader.
+#[derive(Debug, Default)]
+pub(super) struct FullCopy(Option<LeaderEpoch>);
+
+impl FullCopy {
+    /// Whether `log` may lack a tombstone or marker below `horizon` that the leader of `epoch` can
+    /// no longer send. It is called before each response of that leader is appended.
+    pub(super) fn may_lack_tombstones(
+        &mut self,
+        log: &Log,
+        epoch: LeaderEpoch,
+        horizon: Offset,
+    ) -> bool {
+        if log.is_completely_empty() {
+            self.0 = Some(epoch);
+        }
+        log.log_end_offset() < horizon
+            && self.0 != Some(epoch)
+            // A `Mutant` is a deliberate bug that only tests turn on.
+            && !Mutant::HorizonIgnored.is_active()
+    }
+
+    pub(super) fn on_truncated(&mut self) {
+        self.0 = None;
+    }
+}
+
 /// A replica's copy of the log bounds in the metadata.
+///
+/// Invariant: every value comes from the metadata, through [`super::shared_history`]. Nothing that
+/// happens to the local log changes it.
 #[derive(Debug, Default)]
 pub(super) struct History {
     bounds: LogBounds,
-    /// The leader epoch in which this follower copied its whole log from the leader, if there is
-    /// one.
-    full_copy_epoch: Option<LeaderEpoch>,
     /// Who may append to the partition. That is restricted while a mirror fills it, and after its
     /// topic has moved to another cluster.
     writers: Writers,
@@ -91,22 +121,6 @@ impl History {
 
     pub(super) fn horizon(&self) -> Offset {
         self.bounds.horizon
-    }
-
-    /// Whether `log` may lack a tombstone or marker that the leader of `epoch` can no longer send.
-    /// It is called before each response of that leader is appended.
-    pub(super) fn may_lack_tombstones(&mut self, log: &Log, epoch: LeaderEpoch) -> bool {
-        if log.is_completely_empty() {
-            self.full_copy_epoch = Some(epoch);
-        }
-        log.log_end_offset() < self.bounds.horizon
-            && self.full_copy_epoch != Some(epoch)
-            // A `Mutant` is a deliberate bug that only tests turn on.
-            && !Mutant::HorizonIgnored.is_active()
-    }
-
-    pub(super) fn on_truncated(&mut self) {
-        self.full_copy_epoch = None;
     }
 
     /// Whether another replica may lack a tombstone or marker at `offset` that this one has, or the

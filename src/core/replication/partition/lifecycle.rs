@@ -1,6 +1,6 @@
 //! How a partition is opened, takes its role and settings from the metadata, and is closed.
 
-use super::activity::{ActivePartitions, Activity, PARTITION_QUIET_MS};
+use super::activity::ActivePartitions;
 use super::follow::view_of;
 use super::log_trust::LogTrust;
 use super::read_ahead::ReadAhead;
@@ -67,6 +67,27 @@ pub struct Assignment {
     pub elr: BTreeSet<NodeId>,
 }
 
+/// When this replica last learnt of a change of leader, on the monotonic clock.
+///
+/// Invariant: only a newer leader epoch counts as a change. Epoch 0 does not, because a partition's
+/// first leader replaces no other.
+#[derive(Debug, Default)]
+pub(super) struct LeaderChange(Option<i64>);
+
+impl LeaderChange {
+    /// Notes that a replica which knew the epoch `known` has been assigned the epoch `assigned`.
+    fn note_assignment(&mut self, known: LeaderEpoch, assigned: LeaderEpoch, now_ms: i64) {
+        if assigned > known.max(LeaderEpoch(0)) {
+            self.0 = Some(now_ms);
+        }
+    }
+
+    /// Whether the leader changed less than `window_ms` ago.
+    pub(super) fn is_within(&self, window_ms: i64, now_ms: i64) -> bool {
+        self.0.is_some_and(|changed_ms| now_ms - changed_ms < window_ms)
+    }
+}
+
 /// How long closing or retiring a partition waits for a flush that is under way.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -86,6 +107,8 @@ impl Partition {
         let must_refetch = log.corrupt_ranges().needs_fresh_copy();
         let inner = Inner {
             log_trust: LogTrust::of(&log),
+            commit_policy: Default::default(),
+            tail_verification: Default::default(),
             writers: Default::default(),
             log: Some(log),
             replica,
@@ -93,6 +116,7 @@ impl Partition {
             waiters: Waiters::default(),
             changes: Arc::default(),
             history: Default::default(),
+            full_copy: Default::default(),
             activity: Default::default(),
             condition: super::condition::ReplicaCondition::new(must_refetch),
             replicas: Replicas::default(),
@@ -101,7 +125,7 @@ impl Partition {
             effects: Vec::new(),
             deferred: DeferredActions::default(),
             progress: Default::default(),
-            leader_changed_ms: None,
+            leader_change: LeaderChange::default(),
             clock: Arc::clone(&options.clock),
         };
         let partition = Arc::new_cyclic(|weak_self| Self {
@@ -119,7 +143,7 @@ impl Partition {
             restore_point: Default::default(),
             dead_letter_bound: Default::default(),
             upstream_start: Default::default(),
-            compactions: Default::default(),
+            compaction_rounds: Default::default(),
             flusher: options.flusher,
             clock: options.clock,
             notices: options.notices,
@@ -146,10 +170,9 @@ impl Partition {
         {
             inner.forget_missing_tail();
         }
-        if epoch > inner.replica.leader_epoch().max(LeaderEpoch(0)) {
-            inner.leader_changed_ms = Some(now_ms);
-        }
-        if epoch > inner.replica.leader_epoch() {
+        let known_epoch = inner.replica.leader_epoch();
+        inner.leader_change.note_assignment(known_epoch, epoch, now_ms);
+        if epoch > known_epoch {
             // This replica may be waiting to truncate records that the previous leader lacks. That
             // truncation is cancelled, because the new leader may have them.
             inner.stored_recovery_point.end_truncation();
@@ -160,7 +183,7 @@ impl Partition {
             // The barrier covers the records that are at least two leader epochs old, and that the
             // metadata does not know to be committed. The high watermark may not advance into them
             // until the metadata has recorded their commit (see `replica::unrecorded`).
-            let barrier = inner.log_trust.barrier(log, epoch, inner.history.bounds().commit);
+            let barrier = inner.commit_policy.barrier(log, epoch, inner.history.bounds().commit);
             inner.replica.set_barrier(barrier);
         }
         inner.step(if leads {
@@ -217,16 +240,8 @@ impl Partition {
     pub(super) fn deactivate_if_quiet(&self, active: &Arc<ActivePartitions>) {
         let mut inner = self.lock();
         let now_ms = self.clock.monotonic_ms();
-        match inner.activity {
-            Activity::Busy => inner.activity = Activity::Quiet { since_ms: now_ms },
-            Activity::Quiet { since_ms }
-                if now_ms - since_ms >= PARTITION_QUIET_MS && inner.is_settled() =>
-            {
-                let key = PartitionId::new(self.topic_id, self.name.partition);
-                active.keys().remove(&key);
-                inner.activity = Activity::Inactive(Arc::clone(active), key);
-            }
-            _ => {}
+        if inner.activity.note_pass(now_ms) && inner.is_settled() {
+            inner.activity.deactivate(active, PartitionId::new(self.topic_id, self.name.partition));
         }
     }
 

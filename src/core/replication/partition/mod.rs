@@ -111,7 +111,6 @@ use purlin_storage::flush::Flusher;
 use purlin_storage::{ActiveProducer, Log};
 use serve::{Batch, Update};
 use std::fmt;
-use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, LockResult, Mutex, MutexGuard, Weak};
 use waiters::{Outcome, Sessions, Waiters, Watchers};
 
@@ -172,7 +171,7 @@ pub struct Partition {
     /// If this partition mirrors one in another cluster, the log start of that partition.
     pub upstream_start: upstream_start::UpstreamStart,
     /// The number of compaction rounds that have ended since the replica was opened.
-    compactions: AtomicU64,
+    compaction_rounds: compact::CompactionRounds,
     flusher: Flusher,
     clock: Arc<dyn Clock>,
     notices: Arc<dyn Notices>,
@@ -199,11 +198,17 @@ struct Inner {
     changes: Arc<changes::Changes>,
     /// Tracks where the local log cannot be trusted to show what was committed.
     log_trust: log_trust::LogTrust,
+    /// Whether commits are recorded in the metadata, and whether this replica missed an election.
+    commit_policy: commits::CommitPolicy,
+    /// The leader epoch in which the records above the high watermark were last verified.
+    tail_verification: corruption::TailVerification,
     /// The state that detects delayed writes of transactional producers.
     writers: late::TxnWriters,
     /// The log start and the compaction horizon that the metadata has decided. The horizon is the
     /// offset below which compaction may drop tombstones.
     history: history::History,
+    /// The leader epoch in which this follower copied its whole log, if there is one.
+    full_copy: history::FullCopy,
     /// Whether the replica has failed, is closing, or must fetch its log again.
     condition: condition::ReplicaCondition,
     /// Whether the partition has had input lately, and so needs ticks.
@@ -213,11 +218,11 @@ struct Inner {
     /// The checkpointed recovery point, and any truncation that waits for it to be lowered.
     stored_recovery_point: recovery_point::StoredRecoveryPoint,
     /// The log start offset that each follower has reported.
-    follower_starts: replicas::FollowerStarts,
+    follower_starts: followers::FollowerStarts,
     /// Times how long writes wait for their commit.
     progress: progress::CommitTimer,
-    /// When the leader last changed, on the monotonic clock.
-    leader_changed_ms: Option<i64>,
+    /// When the leader last changed.
+    leader_change: lifecycle::LeaderChange,
     clock: Arc<dyn Clock>,
 }
 

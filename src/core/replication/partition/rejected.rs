@@ -182,8 +182,7 @@ impl RejectedBatches {
             .filter(|sequence| is_after(batch.first, *sequence))?;
         let leader = inner.replica.leader().filter(|leader| leader.replica_count() > 1)?;
         let now_ms = inner.clock.monotonic_ms();
-        let is_recent_election =
-            inner.leader_changed_ms.is_some_and(|since| now_ms - since < REROUTING_WINDOW_MS);
+        let is_recent_election = inner.leader_change.is_within(REROUTING_WINDOW_MS, now_ms);
         let is_rerouted = is_recent_election
             || oldest.is_some_and(|oldest| oldest < leader.epoch_start())
             || leader.followers().any(|(_, follower)| follower.broker_epoch.is_none())

@@ -13,10 +13,12 @@ use std::sync::{Arc, OnceLock};
 pub(super) type ReaderSlot = OnceLock<Box<dyn RemoteReader>>;
 
 /// A partition's access to the remote tier.
+///
+/// Invariant: the slot is set at most once, so the partition never changes its reader.
 #[derive(Debug, Default)]
 pub struct RemoteTierAccess {
     /// The node's slot for the reader, once the partition has been given it.
-    pub(super) remote: OnceLock<Arc<ReaderSlot>>,
+    slot: OnceLock<Arc<ReaderSlot>>,
     fault: Mutex<Option<Box<Fault>>>,
 }
 
@@ -28,8 +30,13 @@ struct Fault {
 }
 
 impl RemoteTierAccess {
+    /// Gives the partition its node's slot for the reader. Only the first call counts.
+    pub(super) fn attach(&self, slot: &Arc<ReaderSlot>) {
+        self.slot.get_or_init(|| Arc::clone(slot));
+    }
+
     pub(super) fn reader(&self) -> Result<&dyn RemoteReader, remote_tier::Error> {
-        let reader = self.remote.get().and_then(|slot| slot.get());
+        let reader = self.slot.get().and_then(|slot| slot.get());
         Ok(reader.ok_or_else(remote_tier::Error::no_access)?.as_ref())
     }
 

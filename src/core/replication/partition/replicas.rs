@@ -1,8 +1,7 @@
-//! A partition's replicas as the metadata last listed them, whatever this replica's role, and the
-//! log starts that followers have reported.
+//! A partition's replicas as the metadata last listed them, whatever this replica's role.
 
-use purlin_base::types::{LeaderEpoch, NodeId, Offset};
-use std::collections::{BTreeMap, BTreeSet};
+use purlin_base::types::NodeId;
+use std::collections::BTreeSet;
 
 /// The ISR, the eligible leader replicas (the ELR, KIP-966) and the number of replicas. All are
 /// empty until the first assignment.
@@ -49,25 +48,5 @@ impl Replicas {
     /// Whether the ISR would still meet its minimum without `node`.
     pub(super) fn has_min_isr_without(&self, node: NodeId, min_insync_replicas: usize) -> bool {
         !self.is_in_sync(node) || self.isr.len() > min_insync_replicas.min(self.count).max(1)
-    }
-}
-
-/// Each follower's log start, with the leader epoch in which it was reported.
-#[derive(Debug, Default)]
-pub(super) struct FollowerStarts(BTreeMap<NodeId, (LeaderEpoch, Offset)>);
-
-impl FollowerStarts {
-    /// Records the follower's log start, and returns whether it has changed.
-    pub(super) fn note(&mut self, follower: NodeId, epoch: LeaderEpoch, start: Offset) -> bool {
-        let reported = (epoch, start);
-        self.0.insert(follower, reported) != Some(reported)
-    }
-
-    /// The log start that `follower` reported in `epoch`, or zero if it reported none.
-    pub(super) fn of(&self, follower: NodeId, epoch: LeaderEpoch) -> Offset {
-        self.0
-            .get(&follower)
-            .filter(|reported| reported.0 == epoch)
-            .map_or(Offset::ZERO, |reported| reported.1)
     }
 }

@@ -163,7 +163,7 @@ impl Table {
 
     /// Adds a partition; returns the one of an older topic id that had the name.
     pub fn insert(&self, partition: Arc<Partition>) -> Option<Arc<Partition>> {
-        partition.tiers.remote.get_or_init(|| Arc::clone(&self.remote));
+        partition.tiers.attach(&self.remote);
         let name = partition.topic_partition().clone();
         let id = PartitionId::new(partition.topic_id(), name.partition);
         let replaced = {
