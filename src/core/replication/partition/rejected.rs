@@ -29,10 +29,10 @@ const REJECTED_SHARDS: usize = 16;
 /// Milliseconds after an election or an outage in which a batch may still go to the wrong node.
 const REROUTING_WINDOW_MS: i64 = 30_000;
 
-/// How often a batch is held back for an earlier one if the log does not know its producer. The
-/// limit is low, because the earlier batch may never come: the producer may have sent it so long
-/// ago that the log has forgotten it. Some clients retry only three times, and would then fail the
-/// held batch.
+/// How often a batch is held back if the log does not know its producer, and this node only
+/// suspects that another has rejected an earlier batch. The log cannot tell a new producer from one
+/// whose state has expired, and the latter has nothing to send again. The limit is low so that such
+/// a producer's batch gets through, even if its client retries only three times.
 const UNKNOWN_PRODUCER_HOLDS_MAX: usize = 2;
 
 /// A topic as a request names it. The node may not know it yet.
@@ -85,14 +85,15 @@ struct Gap {
     last: Sequence,
     code: ErrorCode,
     /// The earliest batch that is being held back: its sequence, and how often it was held back.
-    /// This is reset when the batch at `first` arrives again. The held batch is let through after
+    /// This is reset when the batch at `first` arrives again, when a batch is appended, and when a
+    /// later batch fails with a retriable error of its own. The held batch is let through after
     /// `holds_max` times, because the producer may have dropped the rejected batch.
     held: Option<(Sequence, usize)>,
     /// How often the same batch is held back before it is let through.
     holds_max: usize,
-    /// How often any batch was held back since the batch at `first` last arrived. This count has
-    /// its own limit, because the producer may give up on the batch in `held` too. That batch would
-    /// then never reach `holds_max`, and later ones would be held back for ever.
+    /// How often any batch was held back since `held` was last reset. This count has its own limit,
+    /// because the producer may give up on the batch in `held` too. That batch would then never
+    /// reach `holds_max`, and later ones would be held back for ever.
     total_hold_count: usize,
 }
 
@@ -145,7 +146,7 @@ impl RejectedBatches {
         shard.lock()
     }
 
-    /// Whether the batch may be offered to the log. If not, the caller refuses it with
+    /// Whether the batch may be offered to the log. If not, a leader refuses it with
     /// OUT_OF_ORDER_SEQUENCE_NUMBER, which `failed` replaces with the gap's retriable error. If the
     /// log knows the producer, the batch is always offered and the log checks its sequence, because
     /// another leader may have appended the rejected batch.
