@@ -3,7 +3,7 @@
 
 use super::decision::{Decision, OlderNodes, VersionFacts};
 use crate::Error;
-use crate::release::PREVIOUS_RELEASE;
+use crate::release::{self, PREVIOUS_RELEASE};
 use futures::future::join_all;
 use purlin_base::types::ClusterId;
 use purlin_base::types::version::MetadataVersion;
@@ -140,7 +140,7 @@ impl PeerPoll {
     /// previous metadata version, so only they are asked for it.
     fn previous_release_members(&self) -> impl Iterator<Item = &Peer> {
         self.older_members()
-            .filter(|peer| peer.sighting.identity.version.as_str() >= PREVIOUS_RELEASE)
+            .filter(|peer| release::is_at_least(&peer.sighting.identity.version, PREVIOUS_RELEASE))
     }
 
     /// Probes `address` for a node's identity and release. Returns `None` if no node responds.
