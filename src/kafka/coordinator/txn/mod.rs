@@ -382,10 +382,10 @@ impl Machine for TxnShard {
                 | Request::Id { operation: Operation::Verify { .. } | Operation::Describe, .. }
         );
         // Every response needs proof that this node still leads. A deposed coordinator's state may
-        // be stale. If it wrongly told a producer that it is fenced, Flink would give up that
-        // producer's commit, and lose its records. If it confirmed that a partition is in a
-        // transaction that has since ended, the partition's leader would append a batch that no
-        // marker ever ends.
+        // be stale. If it wrongly told a producer that it is fenced, Flink's `KafkaCommitter`
+        // would log the error and never retry the commit, so the open transaction would time out
+        // with its records. If it confirmed that a partition is in a transaction that has since
+        // ended, the partition's leader would append a batch that no marker ever ends.
         Access { is_read, must_be_current: true }
     }
 }

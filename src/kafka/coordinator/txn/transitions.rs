@@ -165,9 +165,9 @@ impl TxnShard {
         let Some(producer_id) = fresh else { return Ok(Response::NeedsProducerId) };
         let created = Transaction {
             producer_id,
-            // The first epoch must be 0. Flink calls InitProducerId on a series of transactional
-            // ids to abort leftover transactions, and takes epoch 0 to mean that an id was never
-            // used.
+            // The first epoch must be 0. To abort leftover transactions, Flink's Kafka sink calls
+            // InitProducerId on consecutive transactional ids. It stops only at one that gets
+            // epoch 0, which it takes to be unused.
             epoch: ProducerEpoch::ZERO,
             last_epoch: ProducerEpoch::NONE,
             previous_producer_id: ProducerId::NONE,
