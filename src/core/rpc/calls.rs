@@ -1,4 +1,4 @@
-//! Typed rpc calls, by which a feature such as mirroring or transactions talks to its counterpart
+//! Typed rpc calls, by which a feature such as audits or transactions talks to its counterpart
 //! on another node.
 //!
 //! A feature declares its calls as an enum. Each variant has a [`Reply`] field, which takes no

@@ -61,9 +61,9 @@ impl<C: ControlHandler> Cluster for Calls<C> {
         self.handler.transaction(self.caller, call.payload).await
     }
 
-    async fn mirror(self, _: Context, call: Call) -> CallResponse {
+    async fn cluster_copy(self, _: Context, call: Call) -> CallResponse {
         self.check_member()?;
-        self.handler.mirror(self.caller, call.payload).await
+        self.handler.cluster_copy(self.caller, call.payload).await
     }
 
     async fn lag(self, _: Context, call: Call) -> CallResponse {

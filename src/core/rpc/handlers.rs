@@ -121,13 +121,13 @@ pub trait ControlHandler: Send + Sync + 'static {
         std::future::ready(Err(Declined("this node serves no schemas".to_owned())))
     }
 
-    /// A call about mirrors, which copy topics from another cluster. Declined by default.
-    fn mirror(
+    /// A call about the copying of topics from another cluster. Declined by default.
+    fn cluster_copy(
         &self,
         _caller: Caller,
         _request: Payload,
     ) -> impl Future<Output = Result<Payload, Declined>> + Send {
-        std::future::ready(Err(Declined("this node has no mirrors".to_owned())))
+        std::future::ready(Err(Declined("this node copies no other cluster".to_owned())))
     }
 
     /// A call that probes the object storage bucket, or does part of the work of creating a restore

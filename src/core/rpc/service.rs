@@ -21,10 +21,10 @@ use tarpc::{ClientMessage, Request, Response};
 pub enum Service {
     Audit,
     Bucket,
+    ClusterCopy,
     Delivery,
     Lag,
     Login,
-    Mirror,
     Registry,
     Transaction,
 }
@@ -77,8 +77,8 @@ pub(super) trait Cluster {
     async fn registry(call: Call) -> CallResponse;
     /// A step in creating a restore point (a moment to restore to), or a probe of the bucket.
     async fn bucket(call: Call) -> CallResponse;
-    /// A step or the status of a mirror, which copies topics from another cluster.
-    async fn mirror(call: Call) -> CallResponse;
+    /// A step in copying topics from another cluster, or the status of that copy.
+    async fn cluster_copy(call: Call) -> CallResponse;
     /// The node's wall clock.
     async fn clock(call: Call) -> CallResponse;
     /// A step of an audit, which compares the logs of a partition's replicas.
@@ -159,7 +159,7 @@ macro_rules! impl_wire_numbers {
 }
 
 impl_wire_numbers!(ClusterRequest, ClusterResponse, {
-    10 => Registry, 11 => Bucket, 12 => Mirror, 13 => Login, 14 => Lag,
+    10 => Registry, 11 => Bucket, 12 => ClusterCopy, 13 => Login, 14 => Lag,
     1 => Identify, 2 => Control, 3 => Admit, 4 => Transaction, 5 => Clock, 6 => Audit,
     7 => Ping, 8 => Ticket, 9 => Delivery,
 });

@@ -42,7 +42,7 @@ pub enum GroupRequest {
     /// A request about the streams group (KIP-1071) with this id.
     Streams(Str, StreamsRequest),
     /// Stores the offsets of a group that a mirror has copied from another cluster.
-    Mirror {
+    CopyOffsets {
         group: Str,
         offsets: Vec<CommittedOffset>,
         /// Which of the group's offsets the mirror may write.
@@ -57,7 +57,7 @@ pub enum GroupResponse {
     Plain(Response),
     Share(ShareResponse),
     Streams(Result<StreamsResponse, Refusal>),
-    Mirror(ErrorCode),
+    CopyOffsets(ErrorCode),
     /// The response to `ResetRefusedOffsets`, which has no result.
     RefusedOffsetsReset,
 }
@@ -66,7 +66,10 @@ impl GroupResponse {
     pub(super) fn into_plain(self) -> Option<Response> {
         match self {
             Self::Plain(response) => Some(response),
-            Self::Share(_) | Self::Streams(_) | Self::Mirror(_) | Self::RefusedOffsetsReset => None,
+            Self::Share(_)
+            | Self::Streams(_)
+            | Self::CopyOffsets(_)
+            | Self::RefusedOffsetsReset => None,
         }
     }
 }
@@ -128,11 +131,11 @@ impl Machine for Groups {
                 output.responses.push((ticket, GroupResponse::RefusedOffsetsReset));
                 output
             }
-            GroupRequest::Mirror { group, offsets, mode, group_type } => {
+            GroupRequest::CopyOffsets { group, offsets, mode, group_type } => {
                 let (effects, code) =
                     self.copy_offsets(now, topics, &group, offsets, mode, group_type);
                 let mut output = Output::<Self>::from(effects);
-                output.responses.push((ticket, GroupResponse::Mirror(code)));
+                output.responses.push((ticket, GroupResponse::CopyOffsets(code)));
                 output
             }
             GroupRequest::Streams(group, request) => {

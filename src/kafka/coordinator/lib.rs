@@ -50,14 +50,14 @@ pub use runtime::topic::SHARE_STATE_TOPIC;
 pub use settings::{OffsetsTopic, Settings};
 
 use futures::future::BoxFuture;
-use group::{Groups, OffsetKey};
+use group::Groups;
 use groups::{GroupRequest, GroupResponse};
 use purlin_admin_api::positions::CommittedOffset;
 use purlin_base::env::clock::Clock;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::delete_groups::DeletedGroup;
-use purlin_base::types::{NodeId, Offset, PartitionIndex};
+use purlin_base::types::{NodeId, PartitionIndex};
 use purlin_metadata::limits::GROUP_NAME_BYTES_MAX;
 use purlin_replication::partition::Table;
 use purlin_settings::config::BrokerConfig;
@@ -75,15 +75,6 @@ pub struct Coordinators {
     shares: Arc<Shares>,
     /// Limits how much stored state one user or address may create while memory is short.
     admission: admission::Admission,
-}
-
-/// A committed offset, for metrics.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GroupOffset {
-    /// The group, topic and partition.
-    pub key: OffsetKey,
-    /// The next offset to be read.
-    pub offset: Offset,
 }
 
 impl Coordinators {
@@ -217,9 +208,9 @@ impl Coordinators {
         if group.len() > GROUP_NAME_BYTES_MAX {
             return Err(Error::InvalidGroup);
         }
-        let request = GroupRequest::Mirror { group: group.into(), offsets, mode, group_type };
+        let request = GroupRequest::CopyOffsets { group: group.into(), offsets, mode, group_type };
         match self.groups.shard_of(group).await?.call(request).await? {
-            GroupResponse::Mirror(code) => Ok(code),
+            GroupResponse::CopyOffsets(code) => Ok(code),
             _ => Err(Error::NotCoordinator),
         }
     }
@@ -245,18 +236,6 @@ impl Coordinators {
     #[must_use]
     pub fn partition_of(&self, group: &str) -> Option<PartitionIndex> {
         self.groups.partition_of(group)
-    }
-
-    /// The committed offsets of all groups in this node's shards, for metrics.
-    #[must_use]
-    pub fn committed(&self) -> Vec<GroupOffset> {
-        let mut all = Vec::new();
-        for shard in self.groups.all() {
-            shard.inspect(|groups| {
-                all.extend(groups.committed().map(|(key, offset)| GroupOffset { key, offset }));
-            });
-        }
-        all
     }
 
     /// Lists the committed offsets in this node's shards, by group and topic. It stops at the first

@@ -61,7 +61,7 @@ impl ControlHandler for ControlService {
         catalog.serve_peer(&request).await
     }
 
-    async fn mirror(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
+    async fn cluster_copy(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
         self.mirrors.serve_peer(&request).await
     }
 

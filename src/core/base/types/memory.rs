@@ -58,8 +58,8 @@ impl Pool {
     pub const WAITING_JOBS: Self = Self::new("waiting_jobs", 4, u64::MAX);
     /// Record batches that are held in memory for delivery to share groups.
     pub const JOB_BATCHES: Self = Self::new("job_batches", 1, 64);
-    /// The responses that mirrors receive from their source clusters.
-    pub const MIRRORS: Self = Self::new("mirrors", 1, 128);
+    /// The responses to fetches from other clusters, whose topics this one copies.
+    pub const SOURCE_FETCHES: Self = Self::new("mirrors", 1, 128);
 
     const fn new(name: &'static str, parts: u64, mib_max: u64) -> Self {
         Self { name, parts, mib_max }

@@ -630,7 +630,7 @@ impl ControlPeer {
                 }
             };
         }
-        by_service!(Audit Bucket Delivery Lag Login Mirror Registry Transaction)
+        by_service!(Audit Bucket ClusterCopy Delivery Lag Login Registry Transaction)
     }
 
     /// Asks the node for its identity. Unlike a probe, this uses the pooled connection.

@@ -67,7 +67,7 @@ type Reply<T> = purlin_rpc::Reply<Result<T>>;
 pub(crate) struct MirrorCall(pub(crate) String, pub(crate) Call);
 
 impl Message for MirrorCall {
-    const SERVICE: Service = Service::Mirror;
+    const SERVICE: Service = Service::ClusterCopy;
 
     fn limit(&self) -> Duration {
         match self.1 {

@@ -306,11 +306,12 @@ mod tests {
     use purlin_base::types::Offset;
     use purlin_base::types::PartitionIndex;
 
-    fn mirrored(is_cut_over: bool) -> Script {
+    fn with_copied_topics(is_cut_over: bool) -> Script {
         let mut script = Script::default();
         let topic_id = script.create_topic("t", 2);
         script.create_topic("local", 1);
-        (script.topics.has_mirrored, script.topics.is_cut_over) = (true, is_cut_over);
+        script.topics.has_copied_topics = true;
+        script.topics.is_cut_over = is_cut_over;
         let offset = |index| CommittedOffset {
             topic: "t".into(),
             topic_id,
@@ -360,8 +361,8 @@ mod tests {
 
     #[test]
     fn unknown_members_commit_only_after_a_cut_over_and_not_forever() {
-        assert!(!commits(&mut mirrored(false), "t", 3));
-        let mut script = mirrored(true);
+        assert!(!commits(&mut with_copied_topics(false), "t", 3));
+        let mut script = with_copied_topics(true);
         assert!(!defers_joins(&mut script));
         for second in 0..60 {
             assert_eq!(commits(&mut script, "t", 3), second < 50);
@@ -372,7 +373,7 @@ mod tests {
 
     #[test]
     fn a_stale_member_rewinds_nothing() {
-        let mut script = mirrored(true);
+        let mut script = with_copied_topics(true);
         for (offset, passes) in [(0, false), (7, true), (6, false), (7, true)] {
             assert_eq!(commits_at(&mut script, "t", 3, 0, offset), passes, "{offset}");
         }
@@ -381,7 +382,7 @@ mod tests {
     #[test]
     fn a_late_member_is_awaited_for_its_session() {
         for (delay_ms, is_awaited) in [(20_000, true), (44_000, true), (45_000, false)] {
-            let mut script = mirrored(true);
+            let mut script = with_copied_topics(true);
             assert!(commits(&mut script, "t", 3));
             script.advance(delay_ms);
             assert_eq!(defers_joins(&mut script), is_awaited);
@@ -393,7 +394,7 @@ mod tests {
 
     #[test]
     fn a_member_with_rare_heartbeats_is_awaited_until_it_has_revoked() {
-        let mut script = mirrored(true);
+        let mut script = with_copied_topics(true);
         let group_id = Str::from("g");
         let member_id = Str::from("slow");
         let heartbeat = HeartbeatRequest {
@@ -414,7 +415,7 @@ mod tests {
 
     #[test]
     fn a_handover_outlasts_its_coordinator() {
-        let mut script = mirrored(true);
+        let mut script = with_copied_topics(true);
         assert!(commits(&mut script, "t", 3));
         script.fail_over();
         assert!(defers_joins(&mut script));
@@ -423,7 +424,7 @@ mod tests {
 
     #[test]
     fn a_local_offset_neither_prevents_a_handover_nor_is_replaced_in_it() {
-        let mut script = mirrored(true);
+        let mut script = with_copied_topics(true);
         assert!(commits(&mut script, "local", -1));
         assert!(commits(&mut script, "t", 3));
         assert!(!commits(&mut script, "local", 3));

@@ -68,7 +68,7 @@ pub use consumer::Pattern;
 pub use consumer::Viewer;
 use purlin_base::protocol::Str;
 use purlin_base::protocol::messages::offset_commit::OffsetCommitRequest;
-use purlin_base::types::{Offset, ProducerId};
+use purlin_base::types::ProducerId;
 use record::Record;
 use record::share::ShareRecord;
 use share::ShareGroups;
@@ -318,11 +318,6 @@ impl Groups {
     #[must_use]
     pub fn due_at_ms(&self) -> Option<i64> {
         self.timers.next_due_ms()
-    }
-
-    /// Every committed offset, for metrics.
-    pub fn committed(&self) -> impl Iterator<Item = (OffsetKey, Offset)> {
-        self.table.offsets.all()
     }
 
     /// Delays all timers, so that no member times out over a period when the shard could not write.

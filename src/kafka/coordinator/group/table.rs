@@ -43,11 +43,11 @@ impl GroupTable {
     /// Whether the group has no members here, but may have had some in the source cluster of a
     /// mirror. If such a member arrives here, it should get UNKNOWN_MEMBER_ID, which makes it
     /// rejoin, because it takes GROUP_ID_NOT_FOUND as fatal.
-    pub(super) fn may_have_mirrored_members(&self, topics: &dyn Topics, group: &Str) -> bool {
+    pub(super) fn may_have_source_members(&self, topics: &dyn Topics, group: &Str) -> bool {
         self.groups
             .get(group)
             .is_none_or(|group| matches!(group, Group::Classic(group) if group.is_empty()))
-            && topics.has_mirrored()
+            && topics.has_copied_topics()
     }
 
     /// Handles ListGroups for this shard. States and types are compared without regard to case.

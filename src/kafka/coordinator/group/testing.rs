@@ -32,7 +32,7 @@ use std::sync::Arc;
 pub(super) struct TestTopics {
     topics: BTreeMap<String, Topic>,
     created: u64,
-    pub(super) has_mirrored: bool,
+    pub(super) has_copied_topics: bool,
     pub(super) is_cut_over: bool,
     pub(super) first_epoch: i32,
 }
@@ -59,8 +59,8 @@ impl TestTopics {
 }
 
 impl Topics for TestTopics {
-    fn has_mirrored(&self) -> bool {
-        self.has_mirrored
+    fn has_copied_topics(&self) -> bool {
+        self.has_copied_topics
     }
 
     fn is_cut_over(&self, _: TopicId) -> bool {

@@ -62,7 +62,7 @@ pub trait Topics {
         Vec::new()
     }
     /// Whether a mirror has ever copied a topic into this cluster.
-    fn has_mirrored(&self) -> bool {
+    fn has_copied_topics(&self) -> bool {
         false
     }
     /// The part of the time from `since` to `now` that counts towards the expiry of a committed

@@ -16,6 +16,14 @@ use purlin_metadata::state::{self, Delta, TopicChange};
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ImageTopics<'a>(pub(crate) &'a Image);
 
+impl ImageTopics<'_> {
+    /// Whether the topic's records still come from another cluster, so that nothing in this one may
+    /// write to it.
+    pub(crate) fn is_being_copied(&self, topic: TopicId) -> bool {
+        self.0.state().mirrors().is_mirrored(topic)
+    }
+}
+
 fn to_machine_topic(topic: &state::Topic) -> Topic {
     Topic {
         name: Str::from(topic.name.as_str()),
@@ -46,7 +54,7 @@ impl Topics for ImageTopics<'_> {
         partitions.map(|(_, partition)| partition.leader_epoch).collect()
     }
 
-    fn has_mirrored(&self) -> bool {
+    fn has_copied_topics(&self) -> bool {
         self.0.state().mirrors().links().any(|(_, link)| link.source_id.is_some())
     }
 
@@ -60,8 +68,7 @@ impl Topics for ImageTopics<'_> {
         since: TimestampMs,
         now: TimestampMs,
     ) -> i64 {
-        let mirrors = self.0.state().mirrors();
-        let link = mirrors.link(id).filter(|_| mirrors.is_mirrored(id));
+        let link = self.0.state().mirrors().link(id).filter(|_| self.is_being_copied(id));
         let until = link.map_or(now, |link| link.synced_at(index).min(now));
         let pauses = self.0.topic_by_id(id).map(|topic| self.0.retention_pauses(topic, index));
         until.since(pauses.unwrap_or_default().aged_from(Offset::ZERO, since)).0

@@ -6,6 +6,7 @@ use crate::limits::txn::MARKER_COMMIT_MS;
 use crate::network::attempts::{Attempt, Attempts};
 use crate::network::{Network, PeerRequest};
 use crate::roles::Role;
+use crate::runtime::topics::ImageTopics;
 use crate::runtime::{Driver, Runtime};
 use crate::txn::{Completion, Config, Request, TxnShard};
 use futures::future::{BoxFuture, join_all};
@@ -167,9 +168,9 @@ impl Markers {
         let Some(topic) = topic.filter(|topic| topic.partition(name.partition).is_some()) else {
             return ErrorCode::UnknownTopicOrPartition;
         };
-        // A topic that is mirrored from another cluster needs no marker. The transaction is from
-        // before the topic became a mirror again (a failback), and the other cluster has ended it.
-        if image.state().mirrors().is_mirrored(topic.id) {
+        // A topic that is copied from another cluster needs no marker. The transaction is from
+        // before the topic became a copy again (a failback), and the other cluster has ended it.
+        if ImageTopics(&image).is_being_copied(topic.id) {
             return ErrorCode::None;
         }
         let Some(partition) = local.partitions.by_id(topic.id, name.partition) else {

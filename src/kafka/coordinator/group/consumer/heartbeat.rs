@@ -97,7 +97,7 @@ impl ConsumerGroups<'_> {
             // The member may have joined the group in the source cluster of a mirror, and have
             // moved here after a cut-over. UNKNOWN_MEMBER_ID makes it rejoin, whereas it would take
             // GROUP_ID_NOT_FOUND as fatal.
-            _ if !is_join && self.table.may_have_mirrored_members(step.topics, &name) => {
+            _ if !is_join && self.table.may_have_source_members(step.topics, &name) => {
                 return Err(ErrorCode::UnknownMemberId.into());
             }
             Some(Group::Share(_) | Group::Streams(_)) => {

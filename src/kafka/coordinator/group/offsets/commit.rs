@@ -5,7 +5,7 @@
 //! joined its group in a cluster that this one mirrored, and has since been switched to this
 //! cluster.
 
-use super::mirrored::capped_source_offset;
+use super::copied::capped_source_offset;
 use super::recreated::Committer;
 use super::store::{Author, OFFSET_BYTES, may_be_same_topic};
 use super::{OffsetKey, OffsetValue, unknown_topic_error};

@@ -76,7 +76,7 @@ impl Groups {
             let last = all.last_mut().expect("invariant: pushed with the first partition");
             // Offsets that a mirror copied from another cluster do not count as activity, because
             // the mirror keeps rewriting them even if the group is abandoned.
-            if committed.author() != Author::Mirror {
+            if committed.author() != Author::Copier {
                 last.committed_at = last.committed_at.max(committed.commit_time);
             }
             last.partitions.push((partition, committed.offset, committed.unread()));

@@ -15,7 +15,7 @@
 //! | `commit` | OffsetCommit and TxnOffsetCommit |
 //! | `claim` | the commits that a member's epoch allows |
 //! | `fetch` | OffsetFetch, and all offsets for the catalog of tiered storage |
-//! | `mirrored` | offsets from another cluster |
+//! | `copied` | offsets from another cluster |
 //! | `recreated` | commits that are meant for a deleted topic of the same name |
 //! | `unread` | counts of records that were deleted before the group had read them |
 //! | `delete` | OffsetDelete, and the end of a group |
@@ -23,11 +23,11 @@
 
 mod claim;
 mod commit;
+mod copied;
 mod delete;
 mod fetch;
 #[cfg(test)]
 mod life;
-mod mirrored;
 mod pending;
 mod recreated;
 mod store;
@@ -37,8 +37,8 @@ pub(super) mod tests;
 mod unread;
 
 pub(super) use claim::CommitClaim;
+pub use copied::{CopyMode, GroupType};
 pub use fetch::TopicOffsets;
-pub use mirrored::{CopyMode, GroupType};
 pub(crate) use recreated::DELETED_TOPIC_ERROR;
 pub use unread::UnreadCount;
 
@@ -49,8 +49,8 @@ use crate::admission::Shortage;
 use crate::machine::Topic;
 use purlin_base::protocol::messages::offset_commit::{OffsetCommitPartition, OffsetCommitRequest};
 use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::ProducerId;
 use purlin_base::types::mutant::Mutant;
-use purlin_base::types::{Offset, ProducerId};
 use store::Store;
 
 /// The committed offsets of one shard (a partition of `__consumer_offsets`).
@@ -109,11 +109,6 @@ impl Offsets {
         is_transactional: bool,
     ) -> CommitClaim<'a> {
         CommitClaim::new(&self.store, &self.pending, request, topics, is_transactional)
-    }
-
-    /// Every committed offset.
-    pub(super) fn all(&self) -> impl Iterator<Item = (OffsetKey, Offset)> {
-        self.store.all().map(|(key, committed)| (key, committed.offset))
     }
 
     /// Whether a group has committed offsets.

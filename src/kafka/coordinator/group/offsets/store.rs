@@ -9,7 +9,6 @@
 
 use super::unread::UnreadCount;
 use crate::group::record::{OffsetKey, OffsetValue};
-use purlin_admin_api::tags::MIRROR_TAG;
 use purlin_base::protocol::Str;
 use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 use std::borrow::Borrow;
@@ -30,12 +29,16 @@ const BLOCK_PARTITIONS: i32 = 64;
 /// commit under a new name creates.
 const NAME_BYTES: usize = 512;
 
+/// The tagged field of an offset's record that names its [`Author`]. It is stored, so the number
+/// must not change.
+const AUTHOR_TAG: u32 = 10_600;
+
 /// Who committed an offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Author {
     Client,
-    /// A mirror, which copied the offset from another cluster (its source).
-    Mirror,
+    /// A task that copied the offset from another cluster (the source), such as a mirror.
+    Copier,
     /// A member that joined the group in the source cluster, and committed here while the group was
     /// moving to this cluster.
     SourceMember,
@@ -43,9 +46,9 @@ pub(super) enum Author {
 
 impl Author {
     pub(super) fn of(value: &OffsetValue) -> Self {
-        match value.unknown_tagged_fields.get(MIRROR_TAG) {
+        match value.unknown_tagged_fields.get(AUTHOR_TAG) {
             None => Self::Client,
-            Some(tag) if tag.is_empty() => Self::Mirror,
+            Some(tag) if tag.is_empty() => Self::Copier,
             Some(_) => Self::SourceMember,
         }
     }
@@ -54,10 +57,10 @@ impl Author {
     pub(super) fn tag_record(self, value: &mut OffsetValue) {
         let tag: &'static [u8] = match self {
             Self::Client => return,
-            Self::Mirror => &[],
+            Self::Copier => &[],
             Self::SourceMember => &[1],
         };
-        value.unknown_tagged_fields.push(MIRROR_TAG, tag.into());
+        value.unknown_tagged_fields.push(AUTHOR_TAG, tag.into());
     }
 }
 
@@ -253,6 +256,7 @@ impl Store {
     }
 
     /// Every offset.
+    #[cfg(test)]
     pub(super) fn all(&self) -> impl Iterator<Item = (OffsetKey, &StoredOffset)> {
         self.rows().map(|(group, topic, partition, committed)| {
             (OffsetKey { group: group.clone(), topic: topic.clone(), partition }, committed)

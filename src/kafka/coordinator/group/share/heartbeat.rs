@@ -60,7 +60,7 @@ impl ShareGroups<'_> {
         if request.member_epoch == EPOCH_JOIN {
             self.ensure_share_group(step, &name)?;
         } else if !self.table.groups.contains_key(&name)
-            && self.table.may_have_mirrored_members(step.topics, &name)
+            && self.table.may_have_source_members(step.topics, &name)
         {
             return Err((ErrorCode::UnknownMemberId, format!("Group {name} has no members here.")));
         }

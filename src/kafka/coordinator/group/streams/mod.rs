@@ -219,7 +219,7 @@ impl Groups {
         let response = response.unwrap_or_else(|| {
             // The member may have joined its group in a mirror's source cluster, and then failed
             // over to this one. UNKNOWN_MEMBER_ID makes it rejoin.
-            if is_heartbeat && self.table.may_have_mirrored_members(topics, name) {
+            if is_heartbeat && self.table.may_have_source_members(topics, name) {
                 return Err(ErrorCode::UnknownMemberId.into());
             }
             let why = match self.table.groups.get(name) {

@@ -290,7 +290,7 @@ fn offsets_outlast_changes_of_type_and_compaction() {
         assert_eq!(Thread::default().send(&mut script, 0), Err(ErrorCode::GroupIdNotFound));
         script.advance(60_000);
         script.fail_over();
-        assert_eq!(script.groups.committed().count(), round as usize + 1);
+        assert_eq!(script.groups.table.offsets.stored().len(), round as usize + 1);
     }
 }
 

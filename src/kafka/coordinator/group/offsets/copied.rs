@@ -63,7 +63,7 @@ impl super::Offsets {
         self.store
             .of_group(group, None)
             .filter(|(_, _, commit)| {
-                commit.author() == Author::Mirror && topics.is_cut_over(commit.topic_id())
+                commit.author() == Author::Copier && topics.is_cut_over(commit.topic_id())
             })
             .map(|(_, index, commit)| PartitionId::new(commit.topic_id(), index))
             .collect_tree()
@@ -82,7 +82,7 @@ impl super::Offsets {
                 {
                     Origin::Handover
                 }
-                Author::Mirror | Author::SourceMember => Origin::CutOver,
+                Author::Copier | Author::SourceMember => Origin::CutOver,
             });
         origins.max().unwrap_or(Origin::Local)
     }
@@ -133,7 +133,7 @@ impl Groups {
             overrides || self.table.groups.get(group).is_some_and(Group::is_empty_and_convertible);
         let locally_committed_topics: BTreeSet<_> = store
             .of_group(group, None)
-            .filter(|entry| !overrides && entry.2.author() != Author::Mirror)
+            .filter(|entry| !overrides && entry.2.author() != Author::Copier)
             .map(|entry| entry.2.topic_id())
             .collect_tree();
         for CommittedOffset { topic, topic_id, partition, offset, metadata } in offsets {
@@ -141,7 +141,7 @@ impl Groups {
             // An unchanged offset is rewritten after an eighth of the retention, so that it does
             // not expire while the source keeps it.
             let is_current = stored.is_some_and(|commit| {
-                commit.author() == Author::Mirror
+                commit.author() == Author::Copier
                     && (commit.offset, commit.topic_id()) == (offset, topic_id)
                     && *commit.metadata() == metadata
                     && now.time.since(commit.commit_time).0 < self.config.offsets_retention_ms / 8
@@ -162,7 +162,7 @@ impl Groups {
                 topic_id,
                 ..Default::default()
             };
-            Author::Mirror.tag_record(&mut value);
+            Author::Copier.tag_record(&mut value);
             let key = OffsetKey { group: group.clone(), topic: topic.into(), partition };
             self.table.write(&mut step, &Record::Offset { key, value: Some(value) });
         }
