@@ -271,11 +271,8 @@ impl RunningNode {
             {
                 // Clients may have produced more records since the upload in `leave`. A cluster's
                 // only node uploads those now, because no other node takes over and does it.
-                let _ = tokio::time::timeout_at(
-                    flush_deadline,
-                    purlin_catalog::flush(&parts.extensions.catalog),
-                )
-                .await;
+                let _ =
+                    tokio::time::timeout_at(flush_deadline, parts.extensions.catalog.flush()).await;
             }
             parts.background.begin();
             for task in parts.tasks {
@@ -394,7 +391,7 @@ async fn flush_to_bucket(parts: &Parts, deadline: Instant) {
     let linger =
         tokio::time::sleep(Duration::from_millis(if is_needed { FLUSH_LINGER_MS } else { 0 }));
     let flushed = async {
-        purlin_catalog::flush(&parts.extensions.catalog).await;
+        parts.extensions.catalog.flush().await;
         linger.await;
     };
     tokio::select! {

@@ -29,13 +29,15 @@ const CATALOG_PAUSE_FACTOR: u32 = 10;
 /// because the node's leaderships have just moved, and the new coordinators may still be loading.
 const FLUSH_RETRY_MS: u64 = 6_000;
 
-/// Requests a restore point, and uploads this node's records. The caller bounds the wait.
-pub async fn flush(service: &Arc<CatalogService>) {
-    let (is_taken, ()) = tokio::join!(request_point(service), service.tiering.flush());
-    if !is_taken {
-        purlin_base::warn!("stopping without a new restore point");
+impl CatalogService {
+    /// Requests a restore point, and uploads this node's records. The caller bounds the wait.
+    pub async fn flush(self: &Arc<Self>) {
+        let (is_taken, ()) = tokio::join!(request_point(self), self.tiering.flush());
+        if !is_taken {
+            purlin_base::warn!("stopping without a new restore point");
+        }
+        self.tiering.flush().await;
     }
-    service.tiering.flush().await;
 }
 
 /// Asks the keeper to check the stored catalog.

@@ -7,6 +7,8 @@
 //! catalog and the restore point. The keeper is the controller, unless the controller cannot reach
 //! the bucket.
 //!
+//! [`start`] is the entry point.
+//!
 //! Invariants:
 //! - While nothing changes, the keeper sends no request to the bucket.
 //! - A part of the catalog that cannot be read from the cluster keeps its last known value, also
@@ -20,15 +22,16 @@ mod failure;
 mod health;
 mod keeper;
 mod lagging_topics;
-pub mod limits;
+mod limits;
 mod peers;
 mod point;
-pub mod saving;
+mod saving;
 mod service;
 mod slow;
 mod sweep;
 mod ties;
 mod writer;
 
-pub use keeper::{flush, start};
-pub use service::{CatalogService, OngoingProblem, Shared};
+pub use keeper::start;
+pub use saving::SavedEnds;
+pub use service::CatalogService;

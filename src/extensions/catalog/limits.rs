@@ -8,6 +8,6 @@ pub(crate) const CATALOG_UPDATE_INTERVAL_MS: u64 = 5_000;
 pub(crate) const CATALOG_PAUSE_MS_MAX: u64 = 60_000;
 
 /// Time without a complete update after which the catalog counts as stale.
-pub const CATALOG_STALE_MS: u64 = 60_000;
+pub(crate) const CATALOG_STALE_MS: u64 = 60_000;
 
 const _: () = assert!(CATALOG_UPDATE_INTERVAL_MS <= CATALOG_PAUSE_MS_MAX);

@@ -197,7 +197,7 @@ async fn respond(service: Arc<CatalogService>, call: Call) -> Option<Payload> {
             reply.with(&Ok(()))
         }
         Call::Verify(reply) => {
-            service.shared.mark_unverified();
+            service.mark_unverified();
             reply.with(&Ok(()))
         }
         Call::Flush(reply) => {

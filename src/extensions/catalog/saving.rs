@@ -209,23 +209,22 @@ async fn ends_in_point(
         .collect_tree()
 }
 
-/// Returns the offset up to which retention may delete, for each partition with snapshots that this
-/// node leads. `None` means that there is no limit. The function does not ask the keeper for a new
-/// restore point, so the limits advance only when the keeper takes its next regular point.
-pub async fn retention_limits(
-    service: &Arc<CatalogService>,
-    is_disk_full: bool,
-) -> Option<SavedEnds> {
-    let image = service.metadata.image();
-    let mut required = Vec::new();
-    service.tiering.saves_deletions(&image).then_some(())?;
-    for topic in image.topics().filter(|topic| image.has_snapshots(topic)) {
-        let led = topic.partitions().filter(|(_, state)| state.leader == Some(service.node));
-        required.extend(led.map(|(index, _)| (topic.id, index, Offset::ZERO)));
+impl CatalogService {
+    /// Returns the offset up to which retention may delete, for each partition with snapshots that
+    /// this node leads. `None` means that there is no limit. It does not ask the keeper for a new
+    /// restore point, so the limits advance only when the keeper takes its next regular point.
+    pub async fn retention_limits(self: &Arc<Self>, is_disk_full: bool) -> Option<SavedEnds> {
+        let image = self.metadata.image();
+        let mut required = Vec::new();
+        self.tiering.saves_deletions(&image).then_some(())?;
+        for topic in image.topics().filter(|topic| image.has_snapshots(topic)) {
+            let led = topic.partitions().filter(|(_, state)| state.leader == Some(self.node));
+            required.extend(led.map(|(index, _)| (topic.id, index, Offset::ZERO)));
+        }
+        if !required.is_empty() && is_disk_full {
+            purlin_base::warn!("the disk is full, so retention does not wait for restore points");
+            return None;
+        }
+        Some(ends_in_point(self, required).await)
     }
-    if !required.is_empty() && is_disk_full {
-        purlin_base::warn!("the disk is full, so retention does not wait for restore points");
-        return None;
-    }
-    Some(ends_in_point(service, required).await)
 }

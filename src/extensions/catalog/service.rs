@@ -32,7 +32,7 @@ pub struct CatalogService {
     pub(super) tiering: Arc<Tiering>,
     /// The schema registry.
     pub(super) registry: Arc<Registry>,
-    pub shared: Shared,
+    pub(super) shared: Shared,
 }
 
 impl CatalogService {
@@ -42,6 +42,12 @@ impl CatalogService {
         registry: Arc<Registry>,
     ) -> Arc<Self> {
         Arc::new(Self { handles, tiering, registry, shared: Shared::default() })
+    }
+
+    /// Makes the keeper check the stored catalog at its next update, and replace the catalog if it
+    /// is damaged.
+    pub fn mark_unverified(&self) {
+        self.shared.needs_verification.store(true, Ordering::Relaxed);
     }
 }
 
@@ -53,41 +59,33 @@ impl Deref for CatalogService {
     }
 }
 
-/// What the catalog's task shares with the rest of the node.
+/// What the catalog's task shares with the calls of other nodes and with the health check.
 #[derive(Debug, Default)]
-pub struct Shared {
+pub(super) struct Shared {
     /// Whether the next update has to check the stored catalog.
     pub(super) needs_verification: AtomicBool,
     /// The last restore point that this node knew to be in the bucket.
     pub(super) stored: StoredPoint,
     /// Why updates of the catalog fail.
-    pub updates: OngoingProblem,
+    pub(super) updates: OngoingProblem,
     /// Why restore points are late, or leave out topics.
-    pub points: OngoingProblem,
+    pub(super) points: OngoingProblem,
     /// Why unused snapshots cannot be deleted.
-    pub removals: OngoingProblem,
+    pub(super) removals: OngoingProblem,
     /// Set while an earlier snapshot has the only remaining copy of records that a log has lost.
     /// Its text tells the operator how to load them.
-    pub last_copies: OngoingProblem,
+    pub(super) last_copies: OngoingProblem,
     /// Why this node cannot use the bucket, if the problem affects only this node.
-    pub reach: OngoingProblem,
+    pub(super) reach: OngoingProblem,
     /// How many updates were requested.
     pub(super) requested: watch::Sender<u64>,
     /// How many requested updates have ended, and whether the last one succeeded.
     pub(super) done: watch::Sender<(u64, bool)>,
 }
 
-impl Shared {
-    /// Makes the keeper check the stored catalog at its next update, and replace the catalog if it
-    /// is damaged.
-    pub fn mark_unverified(&self) {
-        self.needs_verification.store(true, Ordering::Relaxed);
-    }
-}
-
 /// An ongoing problem: since when no attempt has succeeded, and why.
 #[derive(Debug, Default)]
-pub struct OngoingProblem {
+pub(super) struct OngoingProblem {
     /// When the problem began, and its latest cause. `None` if there is no problem.
     since: Mutex<Option<(Instant, String)>>,
 }
@@ -98,7 +96,7 @@ impl OngoingProblem {
     }
 
     /// The problem's age and cause, if there is one.
-    pub fn get(&self) -> Option<(Duration, String)> {
+    pub(super) fn get(&self) -> Option<(Duration, String)> {
         self.lock().as_ref().map(|(since, cause)| (since.elapsed(), cause.clone()))
     }
 

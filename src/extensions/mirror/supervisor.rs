@@ -20,6 +20,7 @@ use purlin_metadata::Image;
 use purlin_metadata::state::mirror::{Intake, Settings};
 use purlin_rpc::{Declined, Payload};
 use purlin_security::access::Session;
+use purlin_tiering::Tiering;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
@@ -40,11 +41,15 @@ enum Role {
 pub fn start(
     host: &Arc<Handles>,
     registry: &Arc<purlin_registry::Registry>,
+    tiering: &Arc<Tiering>,
     mut ready: watch::Receiver<bool>,
 ) -> (Arc<Node>, JoinHandle<Option<()>>) {
-    let node = Node::with_server(Arc::clone(host), Arc::clone(registry), |node, request| {
-        Box::pin(peers::serve_peer(node, request))
-    });
+    let node = Node::with_server(
+        Arc::clone(host),
+        Arc::clone(registry),
+        Arc::downgrade(tiering),
+        |node, request| Box::pin(peers::serve_peer(node, request)),
+    );
     let running = Arc::clone(&node).run(host.stop.clone());
     let task = spawn::spawn("mirrors", async move {
         let is_ready = ready.wait_for(|is_ready| *is_ready).await.is_ok();

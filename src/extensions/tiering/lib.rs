@@ -63,4 +63,3 @@ pub use removal::SaveProgress;
 pub use service::Tiering;
 pub use status::{PartitionStatus, Status, name_credentials_setting};
 pub use supervise::start;
-pub use verify::verify;

@@ -20,71 +20,74 @@ const VERIFIED_BLOCKS_MAX: usize = 4;
 /// A callback that gets each download's size, and returns how long to pause, or `None` to stop.
 type Pacer<'a> = &'a (dyn Fn(u64) -> Option<Duration> + Sync);
 
-/// Verifies a partition's objects. Returns the status and the cause of any problem, or `None` if
-/// the partition has no objects.
-pub async fn verify(
-    tiering: &Tiering,
-    id: PartitionId,
-    check: TierCheck,
-    pacer: Pacer<'_>,
-) -> Option<(TierStatus, Option<String>)> {
-    let PartitionId { topic_id: topic, partition: index } = id;
-    let partition = tiering.host.table.by_id(topic, index)?;
-    let led_partition = LedPartition { topic, index, epoch: partition.leader_epoch() };
-    let bounds = || Some(tiering.metadata.image().topic_by_id(topic)?.bounds(index));
-    let current =
-        || bounds()?.pointer().or_else(|| Some(tiering.points.snapshot(led_partition)?.pointer));
-    let is_tiered = bounds()?.pointer().is_some();
-    let first = current()?;
-    let mut lost = Vec::new();
-    let checked = async {
-        let tier =
-            PartitionTier::new(tiering, &partition, led_partition.epoch, Default::default())?;
-        let tier = if is_tiered { tier } else { tier.in_snapshot(first.cluster)? };
-        let objects = Objects { home: &Home::new(first.cluster, topic), ..tier.objects() };
-        let directory = objects.home.heads(index);
-        let is_published = tiering
-            .leaders
-            .lock()
-            .get(&id)
-            .is_some_and(|leader| leader.report().uploaded >= first.end);
-        if is_tiered
-            && is_published
-            && purlin_remote::heads::newest(objects.store, objects.home, index).await?.is_none()
-        {
-            return Err(purlin_remote::Error::Missing(directory).into());
-        }
-        lost = find_corruption(objects, &blocks(objects, &current).await?, check, pacer).await?;
-        if !lost.is_empty() {
-            // Blocks that the manifest no longer lists are not lost, because expiry may have
-            // deleted them during the check.
-            let needed = blocks(objects, &current).await?;
-            lost.retain(|block| {
-                needed
-                    .binary_search_by_key(&(block.end, block.object), |entry| {
-                        (entry.end, entry.object)
-                    })
-                    .is_ok()
-            });
-        }
-        Ok::<_, Error>(lost.first().zip(lost.last()).map(|(first, last)| {
-            format!(
-                "objects between offsets {} and {} are missing or corrupt, such as {}",
-                first.start,
-                last.end,
-                objects.name(first)
-            )
-        }))
-    };
-    let cause = match checked.await {
-        Ok(None) => return Some((TierStatus::Intact, None)),
-        Ok(Some(cause)) => cause,
-        Err(error) if error.is_loss() => error.to_string(),
-        Err(error) => return Some((TierStatus::Incomplete, Some(error.to_string()))),
-    };
-    tiering.points.note_corruption(led_partition);
-    tiering.leaders.lock().get(&id).filter(|_| is_tiered).inspect(|leader| leader.repair(lost));
-    Some((TierStatus::Damaged, Some(cause)))
+impl Tiering {
+    /// Verifies a partition's objects. Returns the status and the cause of any problem, or `None`
+    /// if the partition has no objects.
+    pub async fn verify(
+        &self,
+        id: PartitionId,
+        check: TierCheck,
+        pacer: Pacer<'_>,
+    ) -> Option<(TierStatus, Option<String>)> {
+        let PartitionId { topic_id: topic, partition: index } = id;
+        let partition = self.host.table.by_id(topic, index)?;
+        let led_partition = LedPartition { topic, index, epoch: partition.leader_epoch() };
+        let bounds = || Some(self.metadata.image().topic_by_id(topic)?.bounds(index));
+        let current =
+            || bounds()?.pointer().or_else(|| Some(self.points.snapshot(led_partition)?.pointer));
+        let is_tiered = bounds()?.pointer().is_some();
+        let first = current()?;
+        let mut lost = Vec::new();
+        let checked = async {
+            let tier =
+                PartitionTier::new(self, &partition, led_partition.epoch, Default::default())?;
+            let tier = if is_tiered { tier } else { tier.in_snapshot(first.cluster)? };
+            let objects = Objects { home: &Home::new(first.cluster, topic), ..tier.objects() };
+            let directory = objects.home.heads(index);
+            let is_published = self
+                .leaders
+                .lock()
+                .get(&id)
+                .is_some_and(|leader| leader.report().uploaded >= first.end);
+            if is_tiered
+                && is_published
+                && purlin_remote::heads::newest(objects.store, objects.home, index).await?.is_none()
+            {
+                return Err(purlin_remote::Error::Missing(directory).into());
+            }
+            lost =
+                find_corruption(objects, &blocks(objects, &current).await?, check, pacer).await?;
+            if !lost.is_empty() {
+                // Blocks that the manifest no longer lists are not lost, because expiry may have
+                // deleted them during the check.
+                let needed = blocks(objects, &current).await?;
+                lost.retain(|block| {
+                    needed
+                        .binary_search_by_key(&(block.end, block.object), |entry| {
+                            (entry.end, entry.object)
+                        })
+                        .is_ok()
+                });
+            }
+            Ok::<_, Error>(lost.first().zip(lost.last()).map(|(first, last)| {
+                format!(
+                    "objects between offsets {} and {} are missing or corrupt, such as {}",
+                    first.start,
+                    last.end,
+                    objects.name(first)
+                )
+            }))
+        };
+        let cause = match checked.await {
+            Ok(None) => return Some((TierStatus::Intact, None)),
+            Ok(Some(cause)) => cause,
+            Err(error) if error.is_loss() => error.to_string(),
+            Err(error) => return Some((TierStatus::Incomplete, Some(error.to_string()))),
+        };
+        self.points.note_corruption(led_partition);
+        self.leaders.lock().get(&id).filter(|_| is_tiered).inspect(|leader| leader.repair(lost));
+        Some((TierStatus::Damaged, Some(cause)))
+    }
 }
 
 /// Returns the blocks of the current manifest. An upload may replace and delete that manifest

@@ -15,8 +15,7 @@ use purlin_base::env::spawn;
 use purlin_base::types::PartitionId;
 use purlin_base::types::bounds::LogBounds;
 use purlin_broker::delivery::DeadLetterTopics;
-use purlin_catalog::CatalogService;
-use purlin_catalog::saving::{SavedEnds, retention_limits};
+use purlin_catalog::{CatalogService, SavedEnds};
 use purlin_metadata::Image;
 use purlin_metadata::limits::METADATA_PROPOSAL_TIMEOUT_MS;
 use purlin_metadata::state::bounds::{Advance, AdvanceBounds, Bound};
@@ -40,7 +39,7 @@ pub(crate) async fn run_retention(
         let is_disk_full = vitals.conditions.is_disk_full();
         let saved = tokio::select! {
             () = shutdown.wait() => return,
-            saved = retention_limits(&catalog, is_disk_full) => saved,
+            saved = catalog.retention_limits(is_disk_full) => saved,
         };
         let node = Arc::clone(&reconciler);
         let handle = metadata.clone();

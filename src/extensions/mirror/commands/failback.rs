@@ -25,7 +25,7 @@ use purlin_metadata::state::Topic;
 use purlin_metadata::state::mirror::{Mirror, NoteKind, Notes, Return, Step, splits_tier};
 use purlin_tiering::Tiering;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The most attempts to truncate. An attempt writes truncated manifests and then commits them. An
@@ -289,7 +289,7 @@ where
     F: Future<Output = Result<T, purlin_tiering::Error>> + Send + 'static,
 {
     let stopped = || Error("the node is starting or stopping".to_owned());
-    let tiering = task.node.tiering.get().and_then(Weak::upgrade).ok_or_else(stopped)?;
+    let tiering = task.node.tiering.upgrade().ok_or_else(stopped)?;
     // The work runs on the tiering runtime, because the connections to the bucket that it opens
     // must outlive this command's thread.
     let runtime = tiering.runtime()?;

@@ -25,7 +25,7 @@ use purlin_metadata::state::mirror::{Change, Mirror, Phase, Step};
 use purlin_rpc::{Declined, Payload};
 use purlin_tiering::Tiering;
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::sleep;
@@ -48,8 +48,9 @@ pub struct Node {
     /// Limits how many commands connect to a source at once.
     pub(super) jobs: Semaphore,
     pub(super) rate_limits: RateLimits,
-    /// The node's tiered storage, which is set once the node has partitions.
-    pub(super) tiering: OnceLock<Weak<Tiering>>,
+    /// The node's tiered storage. It is weak, so that a late command does not keep it alive after
+    /// the node has stopped.
+    pub(super) tiering: Weak<Tiering>,
     /// Serves the calls that this node makes to itself.
     pub(super) serve_own: ServeCall,
 }
@@ -58,6 +59,7 @@ impl Node {
     pub(super) fn with_server(
         host: Arc<Handles>,
         registry: Arc<purlin_registry::Registry>,
+        tiering: Weak<Tiering>,
         serve_own: ServeCall,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -67,13 +69,9 @@ impl Node {
             verifications: Default::default(),
             jobs: Semaphore::new(JOBS_MAX),
             rate_limits: RateLimits::default(),
-            tiering: OnceLock::new(),
+            tiering,
             serve_own,
         })
-    }
-
-    pub fn use_tiering(&self, tiering: &Arc<Tiering>) {
-        self.tiering.get_or_init(|| Arc::downgrade(tiering));
     }
 
     pub(super) fn image(&self) -> Arc<Image> {

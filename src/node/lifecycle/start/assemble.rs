@@ -66,9 +66,14 @@ pub(super) fn assemble(
     tasks.push(task);
     let registry::Running { registry, address: registry_address } = registry;
     let ready = watch::Sender::new(false);
+    let tiering_may_run = watch::Sender::new(false);
+    let (tiering, tiering_task) = {
+        let _runtime_guard = startup.data.enter();
+        purlin_tiering::start(&handles, tiering_may_run.subscribe())
+    };
     let (mirrors, mirrors_task) = {
         let _runtime_guard = startup.data.enter();
-        purlin_mirror::start(&handles, &registry, ready.subscribe())
+        purlin_mirror::start(&handles, &registry, &tiering, ready.subscribe())
     };
     let control = Arc::new(ControlService {
         mirrors,
@@ -103,15 +108,12 @@ pub(super) fn assemble(
     reconciler.open_all(&metadata.image(), broker.registration.clean_shutdown);
 
     let pools = Arc::new(kafka::Pools::new(reconciler.config.memory_budget()));
-    let tiering_may_run = watch::Sender::new(false);
-    let (extensions, tiering_task, catalog_task) = {
+    let (extensions, catalog_task) = {
         let _runtime_guard = startup.data.enter();
-        let (tiering, tiering_task) = purlin_tiering::start(&handles, tiering_may_run.subscribe());
-        control.mirrors.use_tiering(&tiering);
         let (catalog, catalog_task) =
             purlin_catalog::start(&handles, &tiering, &registry, ready.subscribe());
         let mirrors = Arc::clone(&control.mirrors);
-        (Extensions { registry, mirrors, tiering, catalog }, tiering_task, catalog_task)
+        (Extensions { registry, mirrors, tiering, catalog }, catalog_task)
     };
     let kafka_metrics = Arc::<kafka::Metrics>::default();
     let topics =

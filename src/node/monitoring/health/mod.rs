@@ -195,7 +195,7 @@ impl Reporter for Health {
 
     fn verify(&self, request: Request) -> BoxFuture<'static, Reply> {
         if matches!(request, Request::List { .. }) {
-            self.extensions.catalog.shared.mark_unverified();
+            self.extensions.catalog.mark_unverified();
         }
         Box::pin(
             Arc::clone(&self.auditor).serve_command(Arc::clone(&self.extensions.tiering), request),

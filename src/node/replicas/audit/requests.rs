@@ -154,7 +154,7 @@ async fn add_tier_check(
         Pace::Limited(rate) => Some(Duration::from_millis(bytes * 1_000 / rate.max(1))),
         Pace::Unlimited => Some(Duration::ZERO),
     };
-    let (tier, cause) = purlin_tiering::verify(&tiering, partition_id, check, &pause).await.unzip();
+    let (tier, cause) = tiering.verify(partition_id, check, &pause).await.unzip();
     let detail = outcome
         .detail
         .into_iter()
