@@ -254,6 +254,38 @@ fn a_running_consumer_reads_the_records_that_replace_lost_ones() {
 
 #[test]
 #[ignore = "tests/tier long"]
+fn a_group_whose_committed_offset_was_truncated_reads_the_records_that_replace_lost_ones() {
+    let mut cluster = Cluster::start(3);
+    let unclean = [("unclean.leader.election.enable", "true"), ("min.insync.replicas", "1")];
+    cluster.create_topic("t", 1, 2, &unclean);
+    let key = ("t".to_owned(), 0);
+    let state = cluster.view().expect("a view").remove(&key).expect("the partition");
+    let first = state.leader.expect("a leader");
+    let second = *state.replicas.iter().find(|id| **id != first).expect("a follower");
+    let consume = |bootstrap: &str| {
+        let words = ["consume", "t", "-g", "g", "--from-beginning", "-e", "-q", "-b", bootstrap];
+        let output = purlin().args(words).output().expect("the binary runs");
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).expect("text")
+    };
+    write_to(&cluster.bootstrap(), 0, 0..10);
+    assert_eq!(consume(&cluster.bootstrap()), record_lines(0..10));
+
+    assert!(cluster.node(first).terminate().success());
+    let others = cluster.bootstrap_without(&[first]);
+    write_to(&others, 0, 10..20);
+    assert_eq!(consume(&others), record_lines(10..20), "after a clean failover");
+
+    cluster.node(second).kill_nine();
+    cluster.restart(first);
+    let others = cluster.bootstrap_without(&[second]);
+    cluster.wait_until_at(&others, "an election", LIMIT, |view| view[&key].leader == Some(first));
+    write_to(&others, 0, 100..130);
+    assert_eq!(consume(&others), record_lines(100..130));
+}
+
+#[test]
+#[ignore = "tests/tier long"]
 fn corrupt_text_files_neither_delete_records_nor_hide_a_partition() {
     let mut cluster = Cluster::start(1);
     cluster.create_topic("t", PARTITIONS, 1, &[]);

@@ -6,6 +6,7 @@ mod grouping;
 mod producing;
 mod speaking;
 mod transacting;
+mod truncation;
 
 use super::{Cluster, ClusterOptions};
 use fake::Fake;
