@@ -58,6 +58,8 @@ pub enum Feature {
     LeaderTransfer,
     /// No default depends on the cluster's age.
     UniformDefaults,
+    /// The metadata keeps a history of events.
+    EventHistory,
 }
 
 impl Feature {
