@@ -27,6 +27,12 @@ pub(super) struct PartitionResult {
     pub(super) partition: i32,
     /// The offset that was requested.
     pub(super) offset: Offset,
+    /// The epoch against which that offset was to be validated.
+    pub(super) last_epoch: LeaderEpoch,
+    /// The leader epoch with which the request was sent.
+    pub(super) leader_epoch: LeaderEpoch,
+    /// Whether a read-only replica has responded in place of the leader.
+    pub(super) is_read_only: bool,
     pub(super) outcome: Result<FetchedBatches, Error>,
 }
 
@@ -39,8 +45,9 @@ pub(super) struct FetchedBatches {
     pub(super) next_offset: Option<Offset>,
     /// The leader epoch of the last complete batch.
     pub(super) last_epoch: LeaderEpoch,
-    /// The offset at which the leader's log diverges from what was fetched before.
-    pub(super) diverged_at: Option<Offset>,
+    /// If the logs may diverge, the leader's latest epoch up to the requested one, and its end.
+    pub(super) diverging: Option<(LeaderEpoch, Offset)>,
+    pub(super) high_watermark: Offset,
     /// The high watermark, or the last stable offset with `read_committed`.
     pub(super) end: Offset,
     /// The size of the fetched batches, including those that have been read.
@@ -63,7 +70,7 @@ pub(super) async fn fetch(
 ) -> Result<FetchResult, Error> {
     let connection = cluster.connection(node, Purpose::Fetch).await?;
     let naming = TopicNaming::for_topics(requested.iter().map(|wanted| wanted.topic_id));
-    let request = build_request(cluster, requested, options);
+    let request = build_request(requested, options);
     let slack = cluster.options().request_timeout_ms;
     let timeout = Duration::from_millis(options.fetch_wait_ms_max.saturating_add(slack));
     let topics = || requested.iter().map(|wanted| &*wanted.topic).collect();
@@ -72,14 +79,9 @@ pub(super) async fn fetch(
     Ok(split_by_partition(requested, response, options))
 }
 
-fn build_request(
-    cluster: &Cluster,
-    requested: &[PartitionRequest],
-    options: &ConsumerOptions,
-) -> FetchRequest {
+fn build_request(requested: &[PartitionRequest], options: &ConsumerOptions) -> FetchRequest {
     let rows = requested.iter().map(|wanted| {
-        let epoch = cluster.leader(&wanted.topic, wanted.partition).map(|(_, epoch)| epoch);
-        let epoch = epoch.unwrap_or(LeaderEpoch::NONE);
+        let epoch = wanted.leader_epoch;
         let mut row =
             reader::fetch_row(wanted.partition, epoch, wanted.offset, options.partition_bytes_max);
         // If the leader epoch has risen since the last fetched batch, the broker is asked to check
@@ -110,6 +112,9 @@ fn split_by_partition(
         topic: request.topic.clone(),
         partition: request.partition,
         offset: request.offset,
+        last_epoch: request.last_epoch,
+        leader_epoch: request.leader_epoch,
+        is_read_only: request.is_read_only,
         outcome: fetched(request, data, options.isolation),
     });
     FetchResult { throttle, parts: parts.collect() }
@@ -121,9 +126,11 @@ pub(super) fn fetched(
     data: PartitionData,
     isolation: Isolation,
 ) -> Result<FetchedBatches, Error> {
-    let diverged_at = match PartitionStatus::of(&data) {
+    let diverging = match PartitionStatus::of(&data) {
         PartitionStatus::Batches => None,
-        PartitionStatus::Diverged(end) => (end >= Offset::ZERO).then_some(end),
+        PartitionStatus::Diverged(end) => {
+            (end >= Offset::ZERO).then_some((data.diverging_epoch.epoch, end))
+        }
         PartitionStatus::OutOfRange | PartitionStatus::Failed(_) => {
             let what = format!(
                 "reading {}-{} at offset {}",
@@ -169,7 +176,8 @@ pub(super) fn fetched(
         partition: request.partition,
         next_offset,
         last_epoch,
-        diverged_at,
+        diverging,
+        high_watermark: data.high_watermark,
         end,
         bytes: rest.len(),
         decompressed_bytes_max: purlin_base::limits::DECOMPRESSED_BYTES_MAX,

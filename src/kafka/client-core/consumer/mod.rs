@@ -5,6 +5,7 @@
 //! batches and (with read committed) aborted transactions are left out.
 
 mod fetch;
+mod history;
 pub(super) mod offsets;
 mod partition;
 mod reset;
@@ -17,7 +18,7 @@ pub use slice::Slice;
 pub use tail::{Count, Search};
 
 use super::cluster::Cluster;
-use super::reader::{Failure, is_transient};
+use super::reader::{Failure, is_transient, needs_validation};
 use super::{Error, cluster::Backoff};
 use bytes::Bytes;
 use fetch::FetchedBatches;
@@ -261,8 +262,12 @@ pub(super) struct PartitionRequest {
     topic_id: TopicId,
     partition: i32,
     offset: Offset,
-    /// The leader epoch of the last fetched batch, by which the leader detects a diverged log.
+    /// The position's `fetched_epoch`, by which the leader detects a diverged log.
     last_epoch: LeaderEpoch,
+    /// The current leader epoch, as far as the client knows it.
+    leader_epoch: LeaderEpoch,
+    /// Whether a read-only replica stands in for the leader, so that the epoch may be outdated.
+    is_read_only: bool,
 }
 
 impl Consumer {
@@ -314,30 +319,38 @@ impl Consumer {
         let cluster = &*self.cluster;
         let isolation = self.options.isolation;
         let lookup = Lookup { cluster, topic, isolation, accepts_read_only: true };
-        let starts = lookup.resolve(&chosen, start).await?;
+        let starts = lookup.resolve_with_epochs(&chosen, start).await?;
         let name: Arc<str> = Arc::from(topic);
-        for (partition, offset) in starts {
-            self.positions.insert((name.clone(), partition), Position::new(offset));
+        for (partition, (offset, epoch)) in starts {
+            self.positions.insert((name.clone(), partition), Position::listed(offset, epoch));
         }
         Ok(())
     }
 
     /// Adds a partition of the topic with the id `topic_id`, from a known offset. While the name
-    /// belongs to a topic with another id, the partition is not fetched.
+    /// belongs to a topic with another id, the partition is not fetched. The epoch is the one that
+    /// was committed with the offset if `is_committed`, and otherwise that of the leader that
+    /// reported the offset.
     pub(super) fn assign_at(
         &mut self,
         topic: &Arc<str>,
         topic_id: TopicId,
         partition: i32,
-        offset: Offset,
+        (offset, epoch): (Offset, LeaderEpoch),
+        is_committed: bool,
     ) {
-        let position = Position { topic_id: Some(topic_id), ..Position::new(offset) };
+        let position = if is_committed {
+            Position::committed(offset, epoch)
+        } else {
+            Position::listed(offset, epoch)
+        };
+        let position = position.limited_to(Some(topic_id), None);
         self.positions.insert((topic.clone(), partition), position);
     }
 
     /// Adds a partition, of which only `range` is read.
     fn assign_range(&mut self, topic: &Arc<str>, partition: i32, range: std::ops::Range<Offset>) {
-        let position = Position { stop_at: Some(range.end), ..Position::new(range.start) };
+        let position = Position::new(range.start).limited_to(None, Some(range.end));
         self.positions.insert((topic.clone(), partition), position);
     }
 
@@ -351,12 +364,7 @@ impl Consumer {
     pub fn seek(&mut self, topic: &Arc<str>, partition: i32, offset: Offset) {
         self.drop_fetched(topic, partition);
         if let Some(position) = self.positions.get_mut(&(topic.clone(), partition)) {
-            *position = Position {
-                topic_id: position.topic_id,
-                stop_at: position.stop_at,
-                leader_epoch: position.leader_epoch,
-                ..Position::new(offset)
-            };
+            position.seek(offset);
         }
     }
 
@@ -441,7 +449,12 @@ impl Consumer {
                     self.drop_oldest_ready();
                     continue;
                 };
-                match fetched.next_batch(position) {
+                let from = position.next_to_deliver;
+                let batch = fetched.next_batch(position);
+                if position.next_to_deliver > from {
+                    position.history.note(position.leader_epoch, from..position.next_to_deliver);
+                }
+                match batch {
                     Some(batch) => return batch.map(Some),
                     None => self.drop_oldest_ready(),
                 }
@@ -507,7 +520,8 @@ impl Consumer {
                 self.refresh_wanted = true;
                 continue;
             }
-            let Some(leader) = info.partition(*partition).and_then(|info| info.leader) else {
+            let state = info.partition(*partition);
+            let Some((state, leader)) = state.zip(state.and_then(|state| state.leader)) else {
                 position.note_failure(&"the partition has no leader", self.options.patience_ms)?;
                 self.refresh_wanted = true;
                 continue;
@@ -521,6 +535,8 @@ impl Consumer {
                 partition: *partition,
                 offset: position.fetch_from,
                 last_epoch: position.fetched_epoch,
+                leader_epoch: state.leader_epoch,
+                is_read_only: state.is_read_only(),
             });
         }
         for (node, requested) in by_leader {
@@ -633,26 +649,51 @@ impl Consumer {
         for part in response.parts {
             let key = (part.topic.clone(), part.partition);
             let Some(position) = self.positions.get_mut(&key) else { continue };
-            if part.offset != position.fetch_from {
-                // The consumer has moved to another offset since the request.
+            if part.offset != position.fetch_from || part.last_epoch != position.fetched_epoch {
+                // The consumer has moved to another position since the request.
                 continue;
             }
-            match part.outcome {
-                Ok(fetch::FetchedBatches { diverged_at: Some(divergence), .. }) => {
-                    purlin_base::warn!(
-                        "{}-{} has other records from offset {divergence} on; reading goes on there",
-                        key.0,
-                        key.1
-                    );
-                    let offset = divergence.min(position.next_to_deliver);
-                    self.seek(&key.0, key.1, offset);
+            let mut outcome = part.outcome;
+            // A leader that has appended nothing yet may report no end for an epoch that it never
+            // had. Its batches then have an earlier epoch than those that were read before them.
+            if let Ok(fetched) = &mut outcome
+                && fetched.next_offset.is_some()
+                && fetched.diverging.is_none()
+                && needs_validation(part.last_epoch, part.leader_epoch)
+                && position
+                    .first_lost(fetched.last_epoch, part.leader_epoch)
+                    .is_some_and(|lost| lost < part.offset)
+            {
+                fetched.diverging = Some((fetched.last_epoch, part.offset));
+            }
+            match outcome {
+                Ok(FetchedBatches { diverging: Some((epoch, end)), .. }) => {
+                    let is_exact = !position.history.begins_after(epoch);
+                    if let Some(offset) = position.diverge((epoch, end), part.leader_epoch) {
+                        let caveat = if is_exact || offset == Offset::ZERO {
+                            ""
+                        } else {
+                            ", although earlier records may have been replaced too"
+                        };
+                        purlin_base::warn!(
+                            "{}-{} has other records from offset {offset} on; reading goes on \
+                             there{caveat}",
+                            key.0,
+                            key.1
+                        );
+                    }
+                    self.drop_fetched(&key.0, key.1);
                 }
                 Ok(fetched) => {
                     position.note_success(fetched.end);
+                    if !part.is_read_only {
+                        position.note_leader(part.leader_epoch, fetched.high_watermark);
+                    }
                     if let Some(next) = fetched.next_offset {
                         position.last_served_at = Some(Instant::now());
                         position.fetch_from = next;
                         position.fetched_epoch = fetched.last_epoch;
+                        position.served_in = part.leader_epoch;
                         self.ready_bytes += fetched.bytes;
                         self.ready.push_back(fetched);
                     }
@@ -704,9 +745,13 @@ impl Consumer {
         }
         match outcome? {
             ResetOutcome::Retry(error) => self.schedule_retry([topic_partition], &error),
-            ResetOutcome::Seek(offset, error) => {
+            ResetOutcome::Seek(offset, epoch, error) => {
                 purlin_base::warn!("{error}; reading goes on at {offset}");
-                self.seek(&topic_partition.0, topic_partition.1, offset);
+                self.drop_fetched(&topic_partition.0, topic_partition.1);
+                if let Some(position) = self.positions.get_mut(&topic_partition) {
+                    *position = Position::listed(offset, epoch)
+                        .limited_to(position.topic_id, position.stop_at);
+                }
                 Ok(())
             }
         }

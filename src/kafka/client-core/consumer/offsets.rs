@@ -13,6 +13,9 @@ use purlin_base::types::{LeaderEpoch, NodeId, Offset, TimestampMs};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// How often a start offset is looked up while the partition's leader keeps changing.
+const LOOKUP_ATTEMPTS_MAX: u32 = 3;
+
 /// What to look for in a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OffsetQuery {
@@ -199,13 +202,15 @@ impl Lookup<'_> {
         let starts = self.find(&[partition], OffsetQuery::Earliest).await?;
         let offset = starts.get(&partition).copied().ok_or_else(unavailable)?;
         let topic_id = cluster.topic(topic).ok_or_else(unavailable)?.id;
-        let (node, _) = cluster.leader(topic, partition).ok_or_else(unavailable)?;
+        let (node, leader_epoch) = cluster.leader(topic, partition).ok_or_else(unavailable)?;
         let requested = [PartitionRequest {
             topic: Arc::from(topic),
             topic_id,
             partition,
             offset,
             last_epoch: LeaderEpoch::NONE,
+            leader_epoch,
+            is_read_only: true,
         }];
         let options = ConsumerOptions {
             isolation,
@@ -215,6 +220,45 @@ impl Lookup<'_> {
         };
         let mut response = fetch::fetch(cluster, node, &requested, &options).await?;
         Ok(response.parts.pop().ok_or_else(unavailable)?.outcome?.end)
+    }
+
+    /// As [`Self::resolve`], with the epoch of the leader that reported each offset. No record below
+    /// the offset has a later epoch, so the two reveal a truncation (KIP-320). The epoch is `NONE`
+    /// for a read-only replica, whose metadata may be outdated.
+    pub(crate) async fn resolve_with_epochs(
+        self,
+        partitions: &[i32],
+        start: StartAt,
+    ) -> Result<BTreeMap<i32, (Offset, LeaderEpoch)>, Error> {
+        let epoch_of = |partition: i32| {
+            let leader = self.cluster.leader(self.topic, partition);
+            let leader = leader.filter(|_| !self.cluster.is_read_only(self.topic, partition));
+            leader.map_or(LeaderEpoch::NONE, |(_, epoch)| epoch)
+        };
+        let mut starts = BTreeMap::new();
+        let mut pending = partitions.to_vec();
+        for _ in 0..LOOKUP_ATTEMPTS_MAX {
+            let mut before = BTreeMap::new();
+            for partition in &pending {
+                before.insert(*partition, epoch_of(*partition));
+            }
+            let offsets = self.resolve(&pending, start).await?;
+            pending.clear();
+            for (partition, offset) in offsets {
+                let Some(old_epoch) = before.get(&partition) else { continue };
+                let epoch = epoch_of(partition);
+                starts.insert(partition, (offset, epoch));
+                // The look-up is repeated if the epoch has changed, because either leader may have
+                // responded. After the last attempt the later epoch stays, which is an upper bound.
+                if *old_epoch != epoch {
+                    pending.push(partition);
+                }
+            }
+            if pending.is_empty() {
+                break;
+            }
+        }
+        Ok(starts)
     }
 
     /// The offset at which to begin in each partition.

@@ -4,11 +4,11 @@
 //! before the look-up ends. A group member cancels that call at every heartbeat.
 
 use super::AssignedPartition;
-use super::{ConsumerOptions, offsets};
+use super::{ConsumerOptions, Lookup, offsets};
 use crate::Error;
 use crate::cluster::Cluster;
 use futures::future::BoxFuture;
-use purlin_base::types::Offset;
+use purlin_base::types::{LeaderEpoch, Offset};
 use std::sync::Arc;
 
 /// A pending offset reset of one partition.
@@ -24,8 +24,8 @@ pub(super) struct Reset {
 pub(super) enum ResetOutcome {
     /// The consumer fetches the same offset again.
     Retry(Error),
-    /// The consumer moves to this offset, which its reset policy chose.
-    Seek(Offset, Error),
+    /// The consumer moves to this offset, which its reset policy chose under this leader epoch.
+    Seek(Offset, LeaderEpoch, Error),
 }
 
 impl Reset {
@@ -56,9 +56,11 @@ async fn look_up(
         return Ok(ResetOutcome::Retry(error));
     }
     let Some(start) = options.reset else { return Err(error) };
-    let starts = offsets::resolve(&cluster, &topic, &[partition], start, options.isolation).await?;
+    let isolation = options.isolation;
+    let lookup = Lookup { cluster: &cluster, topic: &topic, isolation, accepts_read_only: false };
+    let starts = lookup.resolve_with_epochs(&[partition], start).await?;
     Ok(match starts.get(&partition) {
-        Some(offset) => ResetOutcome::Seek(*offset, error),
+        Some(&(offset, epoch)) => ResetOutcome::Seek(offset, epoch, error),
         None => ResetOutcome::Retry(error),
     })
 }

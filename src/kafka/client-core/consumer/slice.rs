@@ -28,6 +28,8 @@ impl Slice {
             partition: data.partition_index.0,
             offset,
             last_epoch,
+            leader_epoch: LeaderEpoch::NONE,
+            is_read_only: false,
         };
         let fetched = fetched(&requested, data, Isolation::ReadCommitted)?;
         Ok(Self { fetched, position: Position::new(offset) })

@@ -218,7 +218,11 @@ impl GroupConsumer {
                 starts = await_lookup(&mut self.start_lookup), if may_begin => self.start_reading(starts)?,
                 batch = self.consumer.next(), if is_reading => {
                     if let Some(batch) = batch? {
-                        self.first_unfinished_offsets.entry(batch.place()).or_insert(batch.from());
+                        // A truncation may have moved the position below the earlier records, and
+                        // `rewind` must then return that far.
+                        let from = batch.from();
+                        let entry = self.first_unfinished_offsets.entry(batch.place());
+                        entry.and_modify(|first| *first = from.min(*first)).or_insert(from);
                         return Ok(Next::Records(batch));
                     }
                 }
@@ -514,13 +518,14 @@ impl GroupConsumer {
         let new = starts.iter().map(partition);
         state.member.set_held(self.held.keys().copied().chain(new).collect_tree());
         drop(state);
-        for StartOffset { topic_partition, offset, committed } in starts {
+        for StartOffset { topic_partition, offset, epoch, committed } in starts {
             let partition = topic_partition.id();
             self.consumer.assign_at(
                 &topic_partition.topic,
                 topic_partition.topic_id,
                 topic_partition.partition,
-                offset,
+                (offset, epoch),
+                committed,
             );
             if let Some(end) =
                 self.end_tracker.as_ref().and_then(|tracker| tracker.end_of(&topic_partition))

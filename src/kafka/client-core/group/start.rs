@@ -2,13 +2,13 @@
 
 use super::member::Assignment;
 use super::offsets::{self, Identity, TopicIdPartition};
-use crate::consumer::{Isolation, StartAt};
+use crate::consumer::{Isolation, Lookup, StartAt};
 use crate::coordinator::Coordinator;
 use crate::reader::is_transient;
 use crate::{Cluster, Error};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::ErrorCode;
-use purlin_base::types::{Offset, PartitionId, TopicId};
+use purlin_base::types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -17,6 +17,8 @@ use std::sync::Arc;
 pub(super) struct StartOffset {
     pub(super) topic_partition: TopicIdPartition,
     pub(super) offset: Offset,
+    /// The epoch that was committed with `offset`, or else that of the leader that reported it.
+    pub(super) epoch: LeaderEpoch,
     /// Whether `offset` is the group's committed offset, rather than one from the reset policy.
     pub(super) committed: bool,
 }
@@ -78,6 +80,7 @@ pub(super) async fn find(
                 starts.push(StartOffset {
                     topic_partition,
                     offset: committed.offset,
+                    epoch: committed.leader_epoch,
                     committed: true,
                 });
             }
@@ -102,12 +105,12 @@ pub(super) async fn find(
     for ((topic, reset), topic_partitions) in by_topic {
         let numbers: Vec<i32> =
             topic_partitions.iter().map(|topic_partition| topic_partition.partition).collect();
-        let offsets =
-            crate::consumer::offsets::resolve(cluster, &topic, &numbers, reset, policy.isolation);
-        let offsets = offsets.await?;
+        let isolation = policy.isolation;
+        let lookup = Lookup { cluster, topic: &topic, isolation, accepts_read_only: false };
+        let offsets = lookup.resolve_with_epochs(&numbers, reset).await?;
         starts.extend(topic_partitions.into_iter().filter_map(|topic_partition| {
-            let offset = *offsets.get(&topic_partition.partition)?;
-            Some(StartOffset { topic_partition, offset, committed: false })
+            let (offset, epoch) = *offsets.get(&topic_partition.partition)?;
+            Some(StartOffset { topic_partition, offset, epoch, committed: false })
         }));
     }
     Ok(starts)
