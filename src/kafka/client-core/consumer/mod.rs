@@ -18,7 +18,7 @@ pub use slice::Slice;
 pub use tail::{Count, Search};
 
 use super::cluster::Cluster;
-use super::reader::{Failure, is_transient, needs_validation};
+use super::reader::{Failure, is_transient};
 use super::{Error, cluster::Backoff};
 use bytes::Bytes;
 use fetch::FetchedBatches;
@@ -653,20 +653,7 @@ impl Consumer {
                 // The consumer has moved to another position since the request.
                 continue;
             }
-            let mut outcome = part.outcome;
-            // A leader that has appended nothing yet may report no end for an epoch that it never
-            // had. Its batches then have an earlier epoch than those that were read before them.
-            if let Ok(fetched) = &mut outcome
-                && fetched.next_offset.is_some()
-                && fetched.diverging.is_none()
-                && needs_validation(part.last_epoch, part.leader_epoch)
-                && position
-                    .first_lost(fetched.last_epoch, part.leader_epoch)
-                    .is_some_and(|lost| lost < part.offset)
-            {
-                fetched.diverging = Some((fetched.last_epoch, part.offset));
-            }
-            match outcome {
+            match part.outcome {
                 Ok(FetchedBatches { diverging: Some((epoch, end)), .. }) => {
                     let is_exact = !position.history.begins_after(epoch);
                     if let Some(offset) = position.diverge((epoch, end), part.leader_epoch) {

@@ -113,7 +113,7 @@ impl Position {
     /// The first offset that was read in an epoch above `epoch`, which the leader of `current`
     /// lacks. A leader's own batches are not lost, although its remote tier may hold epochs that
     /// its local log does not know.
-    pub(super) fn first_lost(&self, epoch: LeaderEpoch, current: LeaderEpoch) -> Option<Offset> {
+    fn first_lost(&self, epoch: LeaderEpoch, current: LeaderEpoch) -> Option<Offset> {
         self.history.start_after(epoch).filter(|_| self.served_in != current)
     }
 

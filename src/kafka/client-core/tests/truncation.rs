@@ -52,11 +52,9 @@ impl Leader {
         let shared = self.records.partition_point(|epoch| *epoch <= last);
         let epoch = self.records[..shared].last().copied().unwrap_or(last);
         let end_offset = Offset(shared as i64);
-        // A broker cannot say where an epoch ends that is later than all of its records.
-        let has_end = last.is_known() && self.records.last().is_some_and(|newest| *newest >= last);
         if wanted.current_leader_epoch < self.epoch {
             data.error_code = ErrorCode::FencedLeaderEpoch;
-        } else if has_end && (epoch < last || end_offset < wanted.fetch_offset) {
+        } else if last.is_known() && (epoch < last || end_offset < wanted.fetch_offset) {
             data.diverging_epoch = EpochEndOffset { epoch, end_offset, ..Default::default() };
         } else if wanted.fetch_offset > self.end() {
             data.error_code = ErrorCode::OffsetOutOfRange;
@@ -179,14 +177,6 @@ async fn a_leader_that_never_had_the_last_epoch_is_read_from_where_that_epoch_be
         reading.elect(&[(0, end_of_first_epoch), (2, 30)]);
         reading.assert_reads(10..30).await;
     }
-}
-
-#[tokio::test]
-async fn an_older_epoch_reveals_a_truncation_that_the_leader_does_not_report() {
-    let mut reading = Reading::start(&[(0, 10), (1, 20)], StartAt::Earliest).await;
-    reading.assert_reads(0..20).await;
-    reading.elect(&[(0, 25), (2, 25)]);
-    reading.assert_reads(10..25).await;
 }
 
 #[tokio::test]
