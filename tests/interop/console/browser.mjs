@@ -3,14 +3,15 @@
 
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
-import { mkdirSync } from 'node:fs'
+import { existsSync, mkdirSync } from 'node:fs'
 import { createRequire } from 'node:module'
-import { dirname, join } from 'node:path'
+import { dirname, join, resolve } from 'node:path'
 import { Cluster } from './cluster.mjs'
 
 const { chromium } = createRequire(import.meta.url)('playwright-core')
-const [binary, executablePath, screenshots, pictured] = process.argv.slice(3)
-const TIMEOUT_MS = 90000
+const [suite, binary, executablePath, screenshots, pictured] = process.argv.slice(2)
+const { CONSOLE_ASSETS, CONSOLE_KEEP_GOING, CONSOLE_TIMEOUT } = process.env
+const TIMEOUT_MS = Number(CONSOLE_TIMEOUT ?? 90) * 1000
 const VIEWPORT = { width: 1360, height: 860 }
 
 mkdirSync(screenshots, { recursive: true })
@@ -20,9 +21,22 @@ export let cluster = new Cluster(binary)
 export let page, main
 let scheme
 const complaints = []
+export const failedSteps = []
 
-/** Starts a new browser session, with a login for a secure node. */
-export async function logIn(username, password) {
+/** Answers requests for scripts and styles from `folder`, with the security headers that the node sends. */
+async function serveAssets(context, folder) {
+  let sent
+  await context.route('**/assets/**', async (route) => {
+    const { origin, pathname } = new URL(route.request().url())
+    const path = resolve(folder, pathname.replace(/^.*?\/assets\//, ''))
+    sent ??= route.fetch({ url: `${origin}/assets/main.js` }).then((response) => response.headers())
+    const headers = Object.entries(await sent).filter(([name]) => !['content-length', 'content-type', 'etag'].includes(name))
+    await route.fulfill(existsSync(path) ? { path, headers: Object.fromEntries(headers) } : { status: 404 })
+  })
+}
+
+/** Starts a new browser session, with a login for a secure node. `options` are those of Playwright's `newContext`. */
+export async function logIn(username, password, options = {}) {
   await page?.context().close()
   const context = await browser.newContext({
     viewport: VIEWPORT,
@@ -33,7 +47,9 @@ export async function logIn(username, password) {
     // The secure node has a CA of its own.
     ignoreHTTPSErrors: true,
     httpCredentials: username && { username, password },
+    ...options,
   })
+  if (CONSOLE_ASSETS) await serveAssets(context, CONSOLE_ASSETS)
   context.setDefaultTimeout(TIMEOUT_MS)
   scheme = username ? 'https' : 'http'
   page = await context.newPage()
@@ -48,7 +64,7 @@ export async function logIn(username, password) {
   })
 }
 
-export const open = (path) => page.goto(`${scheme}://${cluster.nodes[0].admin}/#/${path}`)
+export const open = (path, node = 1) => page.goto(`${scheme}://${cluster.nodes[node - 1].admin}/#/${path}`)
 export const click = (name, role = 'button') => main.getByRole(role, { name, exact: true }).first().click()
 export const command = () => page.locator('.equivalent code').textContent()
 
@@ -61,7 +77,7 @@ export const firstRowIs = (text) => shows('tbody tr:first-child', text)
 /** Runs a command that the page shows, through a shell. */
 export async function runShownCommand(text = command()) {
   const env = { ...process.env, PATH: `${dirname(binary)}:${process.env.PATH}` }
-  return execFileSync('bash', ['-c', await text], { env, cwd: cluster.folder, encoding: 'utf8', timeout: TIMEOUT_MS, stdio: 'pipe' })
+  return execFileSync('bash', ['-c', await text], { env, cwd: cluster.folder, encoding: 'utf8', timeout: 90000, stdio: 'pipe' })
 }
 
 /** Runs the page's command, which may fail, and returns its exit `status` and its `stdout`. */
@@ -94,9 +110,12 @@ export async function step(title, work) {
     await work()
     assert.deepEqual(complaints, [])
   } catch (error) {
-    await page.screenshot({ path: join(screenshots, 'failure.png') })
-    console.error(`FAILED: ${title}\n${error.stack}\n${complaints.join('\n')}\n${(await page.locator('body').innerText()).slice(0, 3000)}`)
-    process.exit(1)
+    console.error(`FAILED: ${title}\n${error.stack}\n${complaints.splice(0).join('\n')}`)
+    failedSteps.push(title)
+    await page.screenshot({ path: join(screenshots, `failure-${suite}-${failedSteps.length}.png`) })
+    console.error((await page.locator('body').innerText()).slice(0, 3000))
+    if (!CONSOLE_KEEP_GOING) process.exit(1)
+    return page.setViewportSize(VIEWPORT)
   }
   console.log(`ok ${title} (${((Date.now() - began) / 1000).toFixed(1)} s)`)
 }

@@ -81,6 +81,15 @@ export class Cluster {
     await once(child, 'exit')
   }
 
+  /** Makes a node hang, with its connections open. */
+  freeze(id) {
+    this.nodes[id - 1].child.kill('SIGSTOP')
+  }
+
+  thaw(id) {
+    this.nodes[id - 1].child.kill('SIGCONT')
+  }
+
   /** Runs `purlin WORDS` to its end, and returns its output. */
   async run(words, input = '') {
     const env = { ...process.env, PURLIN_BOOTSTRAP: this.bootstrap }
@@ -94,14 +103,20 @@ export class Cluster {
     return this.#spawn(words, ['ignore', 'pipe', 'inherit'])
   }
 
+  /** Starts `purlin WORDS`, which reads what the caller writes to its `stdin`. */
+  piped(words) {
+    return this.#spawn(words, ['pipe', 'ignore', 'ignore'])
+  }
+
   produce(topic, records, ...words) {
     return this.run(['produce', topic, '-q', '-i', 'jsonl', ...words], jsonl(records))
   }
 
-  async start() {
+  /** Starts three nodes, each also with `flags`. */
+  async start(flags = []) {
     // Long sessions keep a busy test machine from fencing nodes.
     const settings = ['broker.session.timeout.ms=4000', 'offsets.topic.num.partitions=6', 'transaction.state.log.num.partitions=6', 'purlin.disk.timeout.ms=60000']
-    for (const id of [1, 2, 3]) await this.startNode(id, settings.flatMap((setting) => ['--set', setting]))
+    for (const id of [1, 2, 3]) await this.startNode(id, [...settings.flatMap((setting) => ['--set', setting]), ...flags])
   }
 
   async load() {
