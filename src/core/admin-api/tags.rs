@@ -77,7 +77,7 @@ pub const REFUSAL_TAG: u32 = 10_504;
 /// DescribeCluster: has the cluster take a restore point, to which it can later be restored from
 /// the bucket.
 pub const RESTORE_POINT_TAG: u32 = 10_502;
-/// DescribeCluster: `purlin mirror`. A stored offset: marks it as copied by a mirror.
+/// DescribeCluster: `purlin mirror`.
 pub const MIRROR_TAG: u32 = 10_600;
 /// A group of OffsetFetch: requests a `lag::Detail`, which each partition of the response carries.
 /// A stored offset: how many offsets were deleted from the log before the group's committed offset

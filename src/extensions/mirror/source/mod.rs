@@ -186,7 +186,10 @@ impl Source {
             }
         };
         loop {
-            if let Some(row) = Box::pin(session.retrying(Some(&[&topic.name]), &read)).await? {
+            if let Some(row) =
+                Box::pin(session.retrying_if(reader::is_transient, Some(&[&topic.name]), &read))
+                    .await?
+            {
                 return Ok(row);
             }
         }

@@ -10,18 +10,7 @@ use purlin_base::protocol::messages::offset_for_leader_epoch::{
     OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, OffsetForLeaderPartition,
     OffsetForLeaderTopic,
 };
-use purlin_base::types::bounds::EPOCH_GAP;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex};
-
-/// A leader epoch that rises by more than this was not raised by elections. Such a jump comes from
-/// a cut-over, which makes the topics that a mirror has copied from another cluster writable, or
-/// from a forced recovery of the cluster.
-pub const EPOCH_JUMP: i32 = EPOCH_GAP / 2;
-
-/// Whether a cut-over or a forced recovery led from `old` to `new`. Both may replace records.
-pub fn is_epoch_jump(old: LeaderEpoch, new: LeaderEpoch) -> bool {
-    new.0.saturating_sub(old.0) > EPOCH_JUMP
-}
 
 /// Whether a position from `epoch` predates the `current` leader, which may have truncated it.
 pub fn needs_validation(epoch: LeaderEpoch, current: LeaderEpoch) -> bool {
@@ -116,13 +105,6 @@ mod tests {
     fn only_a_known_earlier_epoch_needs_validation() {
         let needs = [-1, 3, 4, 5].map(|epoch| needs_validation(LeaderEpoch(epoch), LeaderEpoch(4)));
         assert_eq!(needs, [false, true, false, false]);
-    }
-
-    #[test]
-    fn only_a_large_rise_is_a_jump() {
-        assert!(is_epoch_jump(LeaderEpoch(0), LeaderEpoch(EPOCH_JUMP + 1)));
-        assert!(!is_epoch_jump(LeaderEpoch(0), LeaderEpoch(EPOCH_JUMP)));
-        assert!(!is_epoch_jump(LeaderEpoch(EPOCH_GAP), LeaderEpoch(0)));
     }
 
     #[test]

@@ -20,9 +20,7 @@ mod quota;
 mod request;
 mod response;
 
-pub use epochs::{
-    EPOCH_JUMP, EpochEnd, epoch_end_request, epoch_ends, epoch_row, is_epoch_jump, needs_validation,
-};
+pub use epochs::{EpochEnd, epoch_end_request, epoch_ends, epoch_row, needs_validation};
 pub use failure::{Failure, is_transient};
 pub use quota::{Quota, THROTTLED_MAX};
 pub use request::{FETCH_BY_NAME, TopicNaming, copier_fetch_request, fetch_request, fetch_row};
