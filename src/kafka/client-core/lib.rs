@@ -24,6 +24,7 @@ pub mod consumer;
 pub mod coordinator;
 pub mod error;
 pub mod group;
+pub mod holds;
 pub mod limits;
 mod partition;
 pub mod partitioner;

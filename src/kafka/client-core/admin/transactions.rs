@@ -5,6 +5,7 @@ use super::errors::{check, omitted_error};
 use crate::Error;
 use crate::coordinator::Coordinator;
 use crate::group::offsets::{self, TopicIdPartition};
+use crate::holds::{Finder, Hold, Holds, Obstacle, Owner};
 use crate::partition::TopicPartition;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::messages::describe_producers::{DescribeProducersRequest, TopicRequest};
@@ -247,37 +248,29 @@ impl Admin {
     /// The open transactions that no coordinator tracks, and that therefore never end.
     ///
     /// # Errors
-    /// Those of [`Self::open_transactions`] and [`Self::list_transactions`].
+    /// Those of [`Self::open_transactions`]. [`Error::Refused`] if an open transaction may be
+    /// tracked by a coordinator that does not respond, or under an id that the user may not
+    /// describe.
     pub async fn hanging_transactions(
         &self,
         topic: Option<&str>,
     ) -> Result<Vec<OpenTransaction>, Error> {
-        let mut candidates = self.open_transactions(topic).await?;
-        if candidates.is_empty() {
-            return Ok(candidates);
+        let mut open = self.open_transactions(topic).await?;
+        let mut partitions = Vec::new();
+        for transaction in &open {
+            partitions.push((transaction.topic.clone(), transaction.partition));
         }
-        let producer_ids = candidates.iter().map(|transaction| transaction.producer_id).collect();
-        let filter = TransactionFilter { producer_ids, ..TransactionFilter::default() };
-        for listing in self.list_transactions(&filter).await? {
-            let tracked = match self.describe_transaction(&listing.transactional_id).await {
-                Err(error) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => continue,
-                described => described?.partitions,
-            };
-            candidates.retain(|transaction| {
-                transaction.producer_id != listing.producer_id
-                    || !tracked.contains(&(transaction.topic.clone(), transaction.partition))
-            });
-        }
-        // A transaction that completed since the first listing is also missing from its
-        // coordinator. The open transactions are therefore read again, and only those still open
-        // are returned.
-        let txn_start = |transaction: &OpenTransaction| {
-            (transaction.topic.clone(), transaction.partition, transaction.start_offset)
-        };
-        let candidates: BTreeSet<_> = candidates.iter().map(txn_start).collect_tree();
-        let mut still_open = self.open_transactions(topic).await?;
-        still_open.retain(|transaction| candidates.contains(&txn_start(transaction)));
-        Ok(still_open)
+        let search = || async { all_owners_known(self.holds().in_partitions(&partitions).await) };
+        let mut holds = self.cluster.retry().run(search).await?;
+        holds.retain(|hold| hold.owner == Owner::Hanging);
+        open.retain(|transaction| {
+            holds.iter().any(|hold| {
+                hold.first_offset == transaction.start_offset
+                    && hold.partition == transaction.partition
+                    && hold.topic == transaction.topic
+            })
+        });
+        Ok(open)
     }
 
     /// Writes an abort marker for a transaction from [`Self::hanging_transactions`]. For any other
@@ -319,6 +312,11 @@ impl Admin {
 // Only Purlin's own crates call these methods, so they are no part of the client's API.
 #[doc(hidden)]
 impl Admin {
+    /// Finds the open transactions that hold records back from `read_committed` readers.
+    pub fn holds(&self) -> Finder<'_> {
+        Finder::new(&self.cluster)
+    }
+
     /// The transactional ids that one broker coordinates, and that match the request's filters.
     pub async fn transactions_of(
         &self,
@@ -366,6 +364,27 @@ impl Admin {
             None => Err(omitted_error(what())),
         }
     }
+}
+
+/// Fails unless every hold is known either to be tracked or to hang.
+fn all_owners_known(holds: Holds) -> Result<Vec<Hold>, Error> {
+    let what = "searching for hanging transactions";
+    if let Some((topic, partition)) = holds.unchecked.first() {
+        let cause = format!("the leader of {topic}-{partition} did not respond");
+        return Err(Error::refused(what, ErrorCode::LeaderNotAvailable, Some(&cause)));
+    }
+    for hold in &holds.found {
+        let code = match hold.owner {
+            Owner::Tracked { .. } | Owner::Hanging => continue,
+            Owner::Unknown(Obstacle::NeedsRead) => ErrorCode::TopicAuthorizationFailed,
+            Owner::Unknown(Obstacle::NeedsDescribe) => {
+                ErrorCode::TransactionalIdAuthorizationFailed
+            }
+            Owner::Unknown(Obstacle::NoResponse) => ErrorCode::CoordinatorNotAvailable,
+        };
+        return Err(Error::refused(what, code, Some(&hold.summary())));
+    }
+    Ok(holds.found)
 }
 
 /// Converts a timestamp from a response, in which a negative value means none.
