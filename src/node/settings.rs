@@ -297,6 +297,7 @@ impl Reloader {
                 None => self.running.remove(key),
             };
         }
+        self.reconciler.config.reload_sources(&config.broker);
         if !changes.is_empty() {
             self.reconciler.config.reload(changes);
             self.reconciler.reconfigure(&self.metadata);

@@ -8,6 +8,7 @@
 //! needs a default.
 
 pub mod audit;
+pub mod configs;
 pub mod events;
 pub mod findings;
 pub mod health;

@@ -86,3 +86,6 @@ pub const POSITION_TAG: u32 = 10_700;
 /// DescribeCluster: an `inspect::Query`, for `top`, `client list`, `cluster slow` and `cluster
 /// events`.
 pub const INSPECT_TAG: u32 = 10_800;
+/// DescribeConfigs: requests a `configs::Explanation`, which each config that has one carries. A
+/// topic then also lists the configs that Kafka lacks, even where they are not set.
+pub const EXPLAIN_TAG: u32 = 10_900;

@@ -305,7 +305,7 @@ super::table::table! {
         .unused();
     LOG_FLUSH_INTERVAL_MS: ClusterWide<Option<i64>> = define("log.flush.interval.ms", Long, None, Any,
         "Default of the topic config flush.ms.")
-        .unused();
+        .unused().derived("follows log.flush.scheduler.interval.ms");
     LOG_FLUSH_OFFSET_CHECKPOINT_INTERVAL_MS: ReadOnly<u64> = define("log.flush.offset.checkpoint.interval.ms", Int, Some("60000"), FROM_0,
         "Milliseconds between two checkpoints of flushed offsets.");
     LOG_FLUSH_SCHEDULER_INTERVAL_MS: ReadOnly<i64> = define("log.flush.scheduler.interval.ms", Long, Some(NEVER), Any,
@@ -317,10 +317,10 @@ super::table::table! {
         "Default of the topic config segment.index.bytes.");
     LOG_LOCAL_RETENTION_BYTES: ClusterWide<i64> = define("log.local.retention.bytes", Long, Some("-2"), AtLeast(-2),
         "Default of the topic config local.retention.bytes.")
-        .deletes(SafeValueRule::Largest { unlimited: -2 });
+        .deletes(SafeValueRule::Largest { unlimited: -2 }).special(-2, "follows retention.bytes");
     LOG_LOCAL_RETENTION_MS: ClusterWide<i64> = define("log.local.retention.ms", Long, Some("-2"), AtLeast(-2),
         "Default of the topic config local.retention.ms.")
-        .deletes(SafeValueRule::Largest { unlimited: -2 });
+        .deletes(SafeValueRule::Largest { unlimited: -2 }).special(-2, "follows retention.ms");
     LOG_MESSAGE_TIMESTAMP_AFTER_MAX_MS: ClusterWide<i64> = define("log.message.timestamp.after.max.ms", Long, Some("3600000"), FROM_0,
         "Default of the topic config message.timestamp.after.max.ms.");
     LOG_MESSAGE_TIMESTAMP_BEFORE_MAX_MS: ClusterWide<i64> = define("log.message.timestamp.before.max.ms", Long, Some(NEVER), FROM_0,
@@ -333,21 +333,25 @@ super::table::table! {
         "Default of the topic config preallocate.")
         .unused();
     LOG_REMOTE_COPY_LAG_BYTES: ClusterWide<i64> = define("log.remote.copy.lag.bytes", Long, Some("-1"), AtLeast(-1),
-        "Default of the topic config remote.copy.lag.bytes.");
+        "Default of the topic config remote.copy.lag.bytes.")
+        .special(-1, "follows local.retention.bytes");
     LOG_REMOTE_COPY_LAG_MS: ClusterWide<i64> = define("log.remote.copy.lag.ms", Long, Some("0"), AtLeast(-1),
-        "Default of the topic config remote.copy.lag.ms.");
+        "Default of the topic config remote.copy.lag.ms.")
+        .special(-1, "follows local.retention.ms");
     LOG_RETENTION_BYTES: ClusterWide<i64> = define("log.retention.bytes", Long, Some("-1"), Any,
         "Default of the topic config retention.bytes.")
-        .deletes(LARGEST_IS_SAFE);
+        .deletes(LARGEST_IS_SAFE).special(-1, "unlimited");
     LOG_RETENTION_CHECK_INTERVAL_MS: ReadOnly<u64> = define("log.retention.check.interval.ms", Long, Some("300000"), FROM_1,
         "Milliseconds between two looks for segments past their retention.");
     LOG_RETENTION_HOURS: ReadOnly<i32> = define("log.retention.hours", Int, Some("168"), Any,
-        "Default of the topic config retention.ms, in hours.");
+        "Default of the topic config retention.ms, in hours.")
+        .special(-1, "unlimited");
     LOG_RETENTION_MINUTES: ReadOnly<Option<i32>> = define("log.retention.minutes", Int, None, Any,
-        "Default of the topic config retention.ms, in minutes.");
+        "Default of the topic config retention.ms, in minutes.")
+        .special(-1, "unlimited").derived("follows log.retention.hours");
     LOG_RETENTION_MS: ClusterWide<Option<i64>> = define("log.retention.ms", Long, None, AtLeast(-1),
         "Default of the topic config retention.ms.")
-        .deletes(LARGEST_IS_SAFE);
+        .deletes(LARGEST_IS_SAFE).special(-1, "unlimited").derived("follows log.retention.minutes or hours");
     LOG_ROLL_HOURS: ReadOnly<i32> = define("log.roll.hours", Int, Some("168"), FROM_1,
         "Default of the topic config segment.ms, in hours.");
     LOG_ROLL_JITTER_HOURS: ReadOnly<i32> = define("log.roll.jitter.hours", Int, Some("0"), FROM_0,
@@ -355,9 +359,10 @@ super::table::table! {
         .unused();
     LOG_ROLL_JITTER_MS: ClusterWide<Option<i64>> = define("log.roll.jitter.ms", Long, None, FROM_0,
         "Default of the topic config segment.jitter.ms.")
-        .unused();
+        .unused().derived("follows log.roll.jitter.hours");
     LOG_ROLL_MS: ClusterWide<Option<i64>> = define("log.roll.ms", Long, None, FROM_1,
-        "Default of the topic config segment.ms.");
+        "Default of the topic config segment.ms.")
+        .derived("follows log.roll.hours");
     LOG_SEGMENT_BYTES: ClusterWide<i32> = define("log.segment.bytes", Int, Some("1073741824"), AtLeast(14),
         "Default of the topic config segment.bytes.")
         .warn_below(BATCH_BYTES_MIN, "every batch is refused");
@@ -444,7 +449,8 @@ super::table::table! {
         "Milliseconds between the end of one pass of the background audit and the next.")
         .reloadable();
     CONSOLE_ACTIONS_ENABLE: ReadOnly<Option<bool>> = define("purlin.console.actions.enable", Boolean, None, Any,
-        "Whether the console may change the cluster. If not set, it may for users who log in, and in `purlin dev`.");
+        "Whether the console may change the cluster. If not set, it may for users who log in, and in `purlin dev`.")
+        .derived("on for users who log in");
     CONSOLE_REMOTE_RECORDS_ENABLE: ReadOnly<bool> = define("purlin.console.remote.records.enable", Boolean, Some("false"), Any,
         "Whether the console of a node without security serves record contents to other machines, and not only on loopback.");
     DIRECT_WRITES: ReadOnly<DirectWrites> = define("purlin.direct.writes", Text, Some("followers"), OneOf(DirectWrites::NAMES),
@@ -457,10 +463,10 @@ super::table::table! {
         .owner(Owner::Command("purlin node drain"));
     ELECTION_WAIT_MS: ClusterWide<i64> = define("purlin.election.wait.ms", Long, Some("300000"), AtLeast(-1),
         "Milliseconds that a partition waits after an outage for a second replica that was in sync; -1 waits for ever.")
-        .owner(Owner::Cluster);
+        .owner(Owner::Cluster).special(-1, "unlimited");
     HTTP_ADVERTISED_URL: ClusterWide<Option<String>> = define("purlin.http.advertised.url", Text, None, Any,
         "URL at which clients reach the HTTP port, such as https://api.example/kafka, for links such as base_uri. If not set, they follow the request's Host.")
-        .reloadable();
+        .reloadable().derived("follows each request's Host");
     HTTP_ALLOWED_HOSTS: ClusterWide<Vec<String>> = define("purlin.http.allowed.hosts", List, Some(""), Any,
         "Host names, such as api.example or *.shop.example, by which clients may address the HTTP port, the console and the schema registry while those need no login. Addresses, local names and advertised names always work. * allows all names, and so lets web pages in.")
         .reloadable().since(Feature::AllowedHosts);
@@ -488,7 +494,8 @@ super::table::table! {
         "Whether this broker is in maintenance: it is drained, and is not replaced while it is down.")
         .owner(Owner::Command("purlin node maintenance"));
     MEMORY_BYTES: ReadOnly<Option<u64>> = define("purlin.memory.bytes", Long, None, AtLeast(purlin_base::types::memory::BYTES_MIN.cast_signed()),
-        "Memory that the node's caches, buffers and pools are sized for. If not set: three quarters of the container's limit, or of the machine.");
+        "Memory that the node's caches, buffers and pools are sized for. If not set: three quarters of the container's limit, or of the machine.")
+        .derived("depends on the memory limit");
     METADATA_COLD_START_QUORUM: ReadOnly<String> = define("purlin.metadata.cold.start.quorum", Text, Some("known"),
         OneOf(&["known", "all", "majority"]),
         "Whom a voter hears before it stands for election after an outage. known: a silent voter or the learners, for up to 5 minutes; all: every voter, however long; majority: nobody else.");
@@ -508,7 +515,8 @@ super::table::table! {
         "The claim of a token that lists the user's groups. Dots lead into a nested claim.")
         .per_listener();
     PAGE_CACHE_BYTES: ReadOnly<Option<u64>> = define("purlin.page.cache.bytes", Long, None, AtLeast(PAGE_CACHE_BYTES_MIN.cast_signed()),
-        "Recently written and read bytes of log files that stay in the page cache; older ones are released. If not set, the kernel decides.");
+        "Recently written and read bytes of log files that stay in the page cache; older ones are released. If not set, the kernel decides.")
+        .derived("the kernel decides");
     PUBLISHED_CONDITION: PerBroker<Option<String>> = define("purlin.published.condition", Text, None, Any,
         "The faults that this broker reports about itself.")
         .listed(Visibility::Never);
@@ -527,13 +535,13 @@ super::table::table! {
         "Whether a join starts a rebalance, and replicas that share a rack move apart.");
     REBALANCE_DISK_CAPACITY_BYTES: ClusterWide<Option<u64>> = define("purlin.rebalance.disk.capacity.bytes", Long, None, FROM_1,
         "Bytes of logs that placement and rebalancing allow a node, for a shared disk or a quota. If not set, the file system decides.")
-        .reloadable();
+        .reloadable().derived("the file system decides");
     REBALANCE_DISK_THRESHOLD_PERCENT: ClusterWide<i64> = define("purlin.rebalance.disk.threshold.percent", Int, Some("85"), DefaultOrBetween(-1, 10, 99),
         "Disk usage at which a node sheds replicas; -1 turns that off.")
-        .reloadable();
+        .reloadable().special(-1, "off");
     REBALANCE_NODE_TIMEOUT_MS: ClusterWide<i64> = define("purlin.rebalance.node.timeout.ms", Long, Some("900000"), AtLeast(-1),
         "Milliseconds that a node is down before its replicas go to other nodes, and after a clean stop its vote. A voter that crashes loses its vote sooner. -1 turns both off.")
-        .reloadable();
+        .reloadable().special(-1, "off");
     REBALANCE_SOFT_PINS_ENABLE: ClusterWide<bool> = define("purlin.rebalance.soft.pins.enable", Boolean, Some("true"), Any,
         "Whether a manual assignment stops only rebalancing, so that its replicas are still rebuilt and shed.")
         .owner(Owner::Cluster);
@@ -561,7 +569,8 @@ super::table::table! {
         "Whether SASL_PLAINTEXT listeners may offer PLAIN, which sends passwords unencrypted.")
         .per_listener();
     SCHEMA_REGISTRY_ADVERTISED_URL: ReadOnly<Option<String>> = define("purlin.schema.registry.advertised.url", Text, None, Any,
-        "URL of this node's schema registry that tools show. By default it follows from the listener.");
+        "URL of this node's schema registry that tools show. By default it follows from the listener.")
+        .derived("follows the listener");
     SCHEMA_REGISTRY_LISTENER: ReadOnly<Option<String>> = define("purlin.schema.registry.listener", Text, None, Any,
         "HOST:PORT of the schema registry's REST API, as set by --schema-registry. Without it the port is closed.");
     SCRUB_BYTES_PER_SECOND: ReadOnly<u64> = define("purlin.scrub.bytes.per.second", Long, Some("16777216"), FROM_0,
@@ -616,7 +625,7 @@ super::table::table! {
         "Milliseconds without having caught up after which a follower leaves the ISR.");
     SASL_ENABLED_MECHANISMS: ReadOnly<Option<Vec<String>>> = define("sasl.enabled.mechanisms", List, None, Any,
         "SASL mechanisms; if unset, both SCRAMs, PLAIN over TLS, and OAUTHBEARER with a JWKS URL.")
-        .per_listener();
+        .per_listener().derived("depends on the listener");
     SASL_OAUTHBEARER_CLOCK_SKEW_SECONDS: ReadOnly<u64> = define("sasl.oauthbearer.clock.skew.seconds", Int, Some("30"), FROM_0,
         "Tolerance for a token's start and expiry.")
         .per_listener();

@@ -184,7 +184,7 @@ super::table::table! {
     RETENTION_MS: Topic<i64> = define("retention.ms", Long, Some("604800000"), AtLeast(-1),
         "Milliseconds that a partition keeps records before their segments are deleted; -1 for no \
          bound.")
-        .synonyms(&[ms(broker::LOG_RETENTION_MS.name), minutes(broker::LOG_RETENTION_MINUTES.name), hours(broker::LOG_RETENTION_HOURS.name)]);
+        .synonyms(&[ms(broker::LOG_RETENTION_MS.name), minutes(broker::LOG_RETENTION_MINUTES.name), hours(broker::LOG_RETENTION_HOURS.name)]).special(-1, "unlimited");
     SEGMENT_BYTES: Topic<i32> = inherit("segment.bytes", broker::LOG_SEGMENT_BYTES.row,
         "Bytes of a segment file before the next one is begun. Also the largest batch that fits.");
     SEGMENT_INDEX_BYTES: Topic<i32> = inherit("segment.index.bytes", broker::LOG_INDEX_SIZE_MAX_BYTES.row,

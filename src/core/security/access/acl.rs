@@ -4,6 +4,7 @@
 
 use super::check_name;
 use ipnet::IpNet;
+use purlin_base::types::TopicName;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::IpAddr;
@@ -196,6 +197,9 @@ impl Acl {
         if self.pattern_type == PatternType::Prefixed && self.name.ends_with(WILDCARD) {
             return Err("a prefix needs no *; for all names, use '*' without --prefix".to_owned());
         }
+        if self.resource_type == ResourceType::Topic {
+            check_topic_pattern(&self.name)?;
+        }
         self.group().map_or(Ok(()), super::check_group_name)?;
         let relevant_operations: &[Operation] = match self.resource_type {
             ResourceType::Topic => &[O::Read, O::Write, O::Create, O::Delete, O::Alter],
@@ -241,6 +245,19 @@ impl Acl {
         );
         [All, operation].contains(&self.operation)
             || (implies && self.permission == Permission::Allow)
+    }
+}
+
+/// Checks that the name in a topic's ACL can select a topic. It must be a topic name, a prefix of
+/// one, or `*`.
+pub fn check_topic_pattern(name: &str) -> Result<(), String> {
+    match name {
+        // `.` and `..` are valid prefixes, although they are not valid topic names.
+        WILDCARD | "." | ".." => Ok(()),
+        _ if name.contains(WILDCARD) => {
+            Err("* stands alone, for all topics; for a prefix, use --prefix".to_owned())
+        }
+        _ => TopicName::new(name).map(drop).map_err(|error| error.to_string()),
     }
 }
 

@@ -4,7 +4,7 @@
 //! token lists. Names are compared whole, and groups do not nest.
 
 use super::index::{hash, update};
-use super::{WILDCARD, check_name};
+use super::{Principal, WILDCARD, check_name};
 use crate::limits::access::NAME_BYTES_MAX;
 use rpds::RedBlackTreeMapSync as Map;
 use serde::{Deserialize, Serialize};
@@ -94,6 +94,14 @@ impl MembershipList {
         let first = self.memberships.partition_point(|membership| *membership.user < *user);
         let of_user = self.memberships[first..].iter().take_while(move |entry| entry.user == user);
         of_user.map(|membership| &*membership.group)
+    }
+
+    /// The other principals whose ACLs apply to a user: `User:*`, and the user's stored groups if
+    /// their ACLs are enforced.
+    pub fn inherited_principals(&self, user: &str) -> Vec<String> {
+        let everyone = (user != WILDCARD).then(|| Principal::user(WILDCARD).to_string());
+        let groups = self.groups_of(user).filter(|_| self.is_enforced);
+        everyone.into_iter().chain(groups.map(|group| format!("{GROUP_PREFIX}{group}"))).collect()
     }
 }
 

@@ -30,6 +30,15 @@ pub fn check_user_name(name: &str) -> Result<(), String> {
     Ok(())
 }
 
+/// Checks a user's name as a person typed it. The principal form `User:NAME` is refused, because it
+/// would name another user.
+pub fn check_typed_user_name(text: &str) -> Result<(), String> {
+    match text.strip_prefix("User:") {
+        Some(name) => Err(format!("give the name without User:, as in {name:?}")),
+        None => check_user_name(text),
+    }
+}
+
 /// A SCRAM hash function. Discriminants are Kafka's wire numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum ScramMechanism {

@@ -1,7 +1,8 @@
 //! Where a node's settings came from, and what a reload has changed since the start.
 
 use super::layer::Origin;
-use super::{BrokerConfig, ClusterProvisioning};
+use super::{BrokerConfig, ClusterProvisioning, OWN_KEYS, derived_from};
+use crate::{Setting, broker};
 use purlin_base::env::sync::RwLock;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -13,6 +14,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub(super) struct History {
     /// The kind of source that each setting came from, by key.
     pub(super) origins: BTreeMap<String, Origin>,
+    /// The flag, variable or file of each setting in words, by key. All clones share it.
+    pub(super) sources: Arc<RwLock<BTreeMap<String, String>>>,
     /// What the settings set up in the cluster, such as default configs and topics.
     pub(super) provisions: ClusterProvisioning,
     /// The values that reloads have changed, which all clones share. `None` is a setting that was
@@ -42,6 +45,30 @@ impl BrokerConfig {
     /// What the settings set up in the cluster, such as default configs and topics.
     pub fn provisions(&self) -> &ClusterProvisioning {
         &self.history.provisions
+    }
+
+    /// Describes the flag, variable or file that gave a setting. Some settings have one of Purlin's
+    /// names and one of Kafka's, such as `rack` and `broker.rack`, and either gives both.
+    pub fn source_of(&self, key: &str) -> Option<String> {
+        let own_name = || OWN_KEYS.into_iter().find(|own| derived_from(own) == Some(key));
+        let sources = self.history.sources.read();
+        sources.get(key).or_else(|| sources.get(derived_from(key).or_else(own_name)?)).cloned()
+    }
+
+    /// The value that this node computes for a setting that has no default, if it computes one.
+    pub fn computed_default(&self, setting: &Setting) -> Option<String> {
+        let is_memory = setting.name() == broker::MEMORY_BYTES.name;
+        is_memory.then(|| self.memory_budget().bytes().to_string())
+    }
+
+    /// Takes over the sources of the reloadable settings from `loaded`, which a reload has read.
+    pub fn reload_sources(&self, loaded: &Self) {
+        let is_reloadable = |key: &str| broker(key).is_some_and(Setting::is_reloadable);
+        let mut fresh = loaded.history.sources.read().clone();
+        fresh.retain(|key, _| is_reloadable(key));
+        let mut sources = self.history.sources.write();
+        sources.retain(|key, _| !is_reloadable(key));
+        sources.extend(fresh);
     }
 
     /// Changes settings of the running node, all at once.

@@ -35,6 +35,21 @@ impl Setting {
         Self { value: value.into(), source_name: source_name.to_owned(), origin, saved: false }
     }
 
+    /// Describes where the value comes from. For a value that an earlier start saved, it adds where
+    /// that start got it.
+    pub fn source(&self) -> String {
+        let origin = match self.origin {
+            _ if !self.saved => return self.source_name.clone(),
+            Origin::Flag => "saved from a flag",
+            Origin::Variable => "saved from the environment",
+            Origin::Kafka => "saved from Kafka's variables",
+            Origin::File => "saved from a config file",
+            Origin::Default => "saved default",
+            Origin::Unknown => "source not recorded",
+        };
+        format!("{} ({origin})", self.source_name)
+    }
+
     /// The error that rejects this value of `key` for `reason`.
     pub(super) fn invalid(&self, key: &str, reason: impl Into<String>) -> Error {
         Error::BadValue {

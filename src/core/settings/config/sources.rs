@@ -600,6 +600,7 @@ fn build(
     for (key, setting) in settings {
         problems.errors.extend(apply(&mut config, key, setting, known).err());
         config.broker.history.origins.insert(key.clone(), setting.origin);
+        config.broker.history.sources.write().insert(key.clone(), setting.source());
     }
     // Kafka's own name for the rack works too.
     if let (None, Some(setting)) = (&config.rack, settings.get(BROKER_RACK.name)) {

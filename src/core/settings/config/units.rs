@@ -1,6 +1,7 @@
 //! Durations and sizes with units, such as `7d` and `10MiB`.
 
 use jiff::{Span, SpanRelativeTo};
+use purlin_security::access::{QuotaKind, Rate};
 
 /// Valid durations, for error messages.
 pub const DURATION_EXAMPLES: &str = "500ms, 30s, 15m, 1h30m, 7d or 2w";
@@ -62,6 +63,16 @@ pub fn bytes(text: &str) -> Result<u64, String> {
     bytes
         .map(|bytes| bytes.round() as u64)
         .ok_or_else(|| format!("write bytes, or a size such as {SIZE_EXAMPLES}"))
+}
+
+/// Reads the limit of a quota. A rate of bytes may have a unit.
+pub fn quota_rate(kind: QuotaKind, text: &str) -> Result<Rate, String> {
+    let number = if matches!(kind, QuotaKind::Produce | QuotaKind::Fetch) {
+        bytes(text).map_err(|_| "expected bytes per second, such as 500K or 10MiB")? as f64
+    } else {
+        text.trim().parse().map_err(|_| "expected a number")?
+    };
+    kind.rate(number)
 }
 
 /// The value of a setting as the bare number that Kafka's APIs take. The key gives the unit.

@@ -50,6 +50,10 @@ pub struct Setting {
     pub is_per_listener: bool,
     /// What applies if nobody has set a value.
     pub unset: UnsetValue,
+    /// For a setting without a default of its own, what decides in its place.
+    derivation: Option<Str>,
+    /// A number that is no amount, such as -1, and what it stands for.
+    special: Option<(i64, Str)>,
     /// The settings that give a group config's minimum and maximum.
     pub bounds: Option<[Key<i32, ReadOnly>; 2]>,
     /// Other settings whose values this one should not exceed, and the warning's text about the
@@ -159,6 +163,8 @@ pub(crate) const fn define(
         is_local: false,
         is_per_listener: false,
         unset: UnsetValue::Default,
+        derivation: None,
+        special: None,
         bounds: None,
         ceilings: (&[], ""),
         effective_min: None,
@@ -172,8 +178,9 @@ pub(crate) const fn define(
 
 /// A topic or group config that has the type and the valid values of a broker setting, and defaults to it.
 pub(crate) const fn inherit(name: Str, broker: &'static Setting, doc: Str) -> Setting {
-    let Setting { kind, default, valid, .. } = *broker;
-    define(name, kind, default, valid, doc).synonyms(&broker.as_synonyms).unset(broker.unset)
+    let Setting { kind, default, valid, unset, special, .. } = *broker;
+    let row = define(name, kind, default, valid, doc).synonyms(&broker.as_synonyms).unset(unset);
+    Setting { special, ..row }
 }
 
 impl Setting {
@@ -191,6 +198,14 @@ impl Setting {
 
     pub(crate) const fn unset(self, unset: UnsetValue) -> Self {
         Self { unset, ..self }
+    }
+
+    pub(crate) const fn derived(self, derivation: Str) -> Self {
+        Self { derivation: Some(derivation), ..self }
+    }
+
+    pub(crate) const fn special(self, number: i64, meaning: Str) -> Self {
+        Self { special: Some((number, meaning)), ..self }
     }
 
     pub(crate) const fn per_listener(self) -> Self {
@@ -277,6 +292,23 @@ impl Setting {
             known.map_or(entry, |(_, usual)| *usual)
         });
         spelled.collect::<Vec<_>>().join(",")
+    }
+
+    /// What `value` stands for, if it is a number that is no amount.
+    pub fn meaning(&self, value: &str) -> Option<&'static str> {
+        let (number, meaning) = self.special?;
+        (value.trim().parse::<i64>() == Ok(number)).then_some(meaning)
+    }
+
+    /// Whether the default depends on the number of nodes.
+    pub fn follows_cluster_size(&self) -> bool {
+        !matches!(self.unset, UnsetValue::Default | UnsetValue::Lower(_))
+    }
+
+    /// Describes the source of the value that applies where none is set.
+    pub fn default_source(&self) -> String {
+        let by_size = self.follows_cluster_size().then_some("depends on the cluster's size");
+        by_size.or(self.derivation).map_or("default".to_owned(), |how| format!("default ({how})"))
     }
 
     /// The default, without any adjustment for the cluster's size.

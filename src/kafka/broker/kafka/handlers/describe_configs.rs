@@ -1,5 +1,6 @@
 //! DescribeConfigs: every config with its value, source and type (KIP-133, KIP-226, KIP-569).
 
+mod explain;
 mod in_force;
 
 use super::estimates::{ROW_BYTES, TEXT_WEIGHT};
@@ -8,6 +9,7 @@ use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
 use crate::kafka::context::Context;
 use crate::kafka::read_only::ReadOnlyMode;
+use purlin_admin_api::tags::EXPLAIN_TAG;
 use purlin_base::protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
     DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
@@ -49,6 +51,7 @@ pub(in crate::kafka) async fn handle(
     let image = broker.context.metadata.image();
     let is_outdated =
         ReadOnlyMode::of(broker, call).is_some_and(|mode| mode.has_outdated_metadata());
+    let explains = request.unknown_tagged_fields.get(EXPLAIN_TAG).is_some();
     let trim = |mut row: DescribeConfigsResourceResult| {
         if !request.include_synonyms {
             row.synonyms = Vec::new();
@@ -79,7 +82,7 @@ pub(in crate::kafka) async fn handle(
                 resource,
             ));
         }
-        match describe_resource(&broker.context, &image, resource) {
+        match describe_resource(&broker.context, &image, resource, explains) {
             // A node that restarted without a quorum only serves reads, and its configs may be
             // outdated. It still describes a broker's configs, because tools read those to identify
             // the node.
@@ -175,8 +178,12 @@ fn describe_resource(
     context: &Context,
     image: &Image,
     requested: &DescribeConfigsResource,
+    explains: bool,
 ) -> Result<Vec<DescribeConfigsResourceResult>, ResourceError> {
     Ok(match resolve_target(context, requested)? {
+        Target::Standard(resource) if explains => {
+            explain::rows(context, image, &resource, entries(context, image, resource.clone())?)
+        }
         Target::Standard(resource) => {
             entries(context, image, resource)?.into_iter().map(to_response_row).collect()
         }
