@@ -481,6 +481,13 @@ table! {
             opened.",
         cure: "Fix the cause that its log names. Restart the node.",
     }
+    REPLICA_SLOW = "replica_slow", Notice {
+        meaning: "Again and again, writes that the node leads have waited for the named follower, \
+            or for the node's own disk, while the other replicas were fast. It ends 5 minutes after \
+            the last such wait.",
+        cure: "Check the disk, the network and the load of the named node.",
+        command: "purlin cluster slow",
+    }
     REPLICAS_DISAGREE = "replicas_disagree", Impaired, alarm {
         meaning: "A partition's replicas hold different records, and [no majority \
             decides](../operating/RECOVERY.md#replicas-that-disagree).",

@@ -93,6 +93,9 @@ pub struct Activity {
     pub connections: u64,
     /// The samples, with the oldest first.
     pub samples: Vec<Sample>,
+    /// The address to which the node's admin port is bound. Older releases send none.
+    #[serde(default)]
+    pub admin: Option<core::net::SocketAddr>,
 }
 
 /// The load in one interval: its end in Unix milliseconds, and then the bytes produced, the bytes

@@ -4,53 +4,10 @@ use crate::load::ClientKey;
 use purlin_base::types::{NodeId, TimestampMs};
 use serde::{Deserialize, Serialize};
 
+pub use purlin_base::types::stage::Stage;
+
 /// The longest time for which a node remembers a slow request.
 pub const WINDOW_MS_MAX: u64 = 60 * 60 * 1_000;
-
-/// A part of a request's time. A wait that the client asked for, such as a long poll, is in none.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Stage {
-    /// The wait for a reservation in the node's memory budget.
-    Memory,
-    /// The handler of any request but a produce.
-    Handling,
-    /// Checking and appending a produce's batches.
-    Append,
-    /// The wait for this node's own sync.
-    Sync,
-    /// The wait for the followers, beyond this node's own sync.
-    Followers,
-    /// The delay that a quota imposed.
-    Throttle,
-    /// The wait for earlier responses of the connection, and the write to its socket.
-    Send,
-}
-
-impl Stage {
-    pub const ALL: [Self; 7] = [
-        Self::Memory,
-        Self::Handling,
-        Self::Append,
-        Self::Sync,
-        Self::Followers,
-        Self::Throttle,
-        Self::Send,
-    ];
-
-    /// The stage's name in JSON, metrics and logs.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Memory => "memory",
-            Self::Handling => "handling",
-            Self::Append => "append",
-            Self::Sync => "sync",
-            Self::Followers => "followers",
-            Self::Throttle => "throttle",
-            Self::Send => "send",
-        }
-    }
-}
 
 /// The follower or the disk that a request waited for longest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,6 +17,7 @@ pub enum WaitedFor {
         node: NodeId,
     },
     /// The disk that holds `directory`, the data directory of the node that served the request.
+    /// The directory is empty for a caller who may not describe the cluster.
     Disk {
         node: NodeId,
         directory: String,

@@ -8,6 +8,7 @@
 
 mod page;
 mod recorder;
+mod stages;
 mod traffic;
 
 pub use page::CONTENT_TYPE;
@@ -17,6 +18,7 @@ pub use recorder::Recorder;
 pub(crate) use traffic::Traffic;
 
 use crate::protocol::{ApiKey, ErrorCode};
+use crate::types::stage::Stage;
 use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,6 +61,11 @@ pub fn request(api: ApiKey, elapsed: Duration) {
     record_detail(|recorder| {
         recorder.requests.get_or_create(&[("api", api.name())]).observe(elapsed.as_secs_f64());
     });
+}
+
+/// A request has ended, and spent these times in its stages.
+pub fn request_stages(times: impl Iterator<Item = (Stage, Duration)>) {
+    record_detail(|recorder| times.for_each(|(stage, time)| recorder.stages.observe(stage, time)));
 }
 
 /// A response carried `code`, for the whole request or one of its parts.
@@ -167,6 +174,27 @@ mod tests {
         }
         assert!(!text.contains("NONE") && !text.contains("early"), "{text}");
         assert!(!scrape(&other, |_| true).contains("Metadata"));
+    }
+
+    #[test]
+    fn each_stage_has_a_histogram_unless_details_are_off() {
+        for is_detailed in [true, false] {
+            let recorder = Arc::new(Recorder::new(is_detailed));
+            install(Some(Arc::clone(&recorder)));
+            for ms in [500, 600, 60_000] {
+                request_stages([(Stage::Followers, Duration::from_millis(ms))].into_iter());
+            }
+            let text = scrape(&recorder, |_| true);
+            for line in [
+                "purlin_request_stage_seconds_bucket{stage=\"followers\",le=\"0.25\"} 0\n",
+                "purlin_request_stage_seconds_bucket{stage=\"followers\",le=\"0.5\"} 1\n",
+                "purlin_request_stage_seconds_bucket{stage=\"followers\",le=\"+Inf\"} 3\n",
+                "purlin_request_stage_seconds_sum{stage=\"followers\"} 61.1\n",
+                "purlin_request_stage_seconds_count{stage=\"sync\"} 0\n",
+            ] {
+                assert_eq!(text.contains(line), is_detailed, "{line} in {text}");
+            }
+        }
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! One node's counters and histograms.
 
 use super::page::Page;
+use super::stages::StageHistograms;
 use super::traffic::{Topics, Traffic};
 use crate::env::disk_watch::SyncObserver;
 use crate::env::sync::Mutex;
@@ -11,7 +12,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Upper bounds of the buckets of duration histograms, in seconds.
-const DURATION_BUCKETS: [f64; 16] = [
+pub(super) const DURATION_BUCKETS: [f64; 16] = [
     0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5,
     10.0, 30.0,
 ];
@@ -25,6 +26,8 @@ pub struct Recorder {
     pub(super) is_detailed: bool,
     /// The time to handle a request, by API.
     pub(super) requests: Family<Labels<1>, Histogram>,
+    /// The time that requests spend in each stage.
+    pub(super) stages: StageHistograms,
     /// The number of error codes in responses.
     pub(super) errors: Family<Labels<2>, Counter>,
     /// The records and bytes that were produced and fetched, by topic.
@@ -68,6 +71,7 @@ impl Recorder {
         Self {
             is_detailed,
             requests: durations(),
+            stages: StageHistograms::default(),
             errors: Family::default(),
             topics: Topics::default(),
             syncs: durations(),
@@ -106,6 +110,13 @@ impl Recorder {
             "Time to handle a request, waiting included.",
             self.requests.clone(),
         );
+        if self.is_detailed {
+            page.add(
+                "purlin_request_stage_seconds",
+                "Time that a request spent in one stage, if it spent any.",
+                self.stages.clone(),
+            );
+        }
         page.add("purlin_request_errors", "Error codes in responses.", self.errors.clone());
         page.add("purlin_fsync_duration_seconds", "Time to sync to disk.", self.syncs.clone());
         page.add(

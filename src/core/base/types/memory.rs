@@ -45,7 +45,7 @@ impl Pool {
     /// Objects that are being uploaded to the remote tier.
     pub const UPLOADS: Self = Self::new("uploads", 3, 128);
     /// The table of keys that log compaction builds.
-    pub const COMPACTION: Self = Self::new("compaction", 3, 128);
+    pub const COMPACTION: Self = Self::new("compaction", 2, 128);
     /// The audits that compare a partition's replicas.
     pub const AUDIT: Self = Self::new("audit", 1, 80);
     /// The state that the coordinators keep in memory, such as groups and their offsets.
@@ -60,6 +60,8 @@ impl Pool {
     pub const JOB_BATCHES: Self = Self::new("job_batches", 1, 64);
     /// The responses to fetches from other clusters, whose topics this one copies.
     pub const SOURCE_FETCHES: Self = Self::new("mirrors", 1, 128);
+    /// The recent load, the clients that have left, and the slow requests.
+    pub const ACTIVITY: Self = Self::new("activity", 1, 32);
 
     const fn new(name: &'static str, parts: u64, mib_max: u64) -> Self {
         Self { name, parts, mib_max }

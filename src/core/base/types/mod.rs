@@ -25,6 +25,7 @@ pub mod pauses;
 pub mod point;
 pub mod restore;
 pub mod retention;
+pub mod stage;
 pub mod text;
 pub mod tier;
 mod time;

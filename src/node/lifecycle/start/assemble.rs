@@ -133,7 +133,8 @@ pub(super) fn assemble(
         stop_background,
         tasks,
     };
-    let sources = create_monitoring(&parts, &control, &auditor, &kafka_metrics, &pools);
+    let sources =
+        create_monitoring(&parts, &control, &auditor, &kafka_metrics, &pools, startup.addresses[2]);
     let health = Arc::clone(&probes.sources.get_or_init(|| Arc::new(sources)).health);
     parts.http.topics().set_registry(&parts.extensions.registry);
     let trust = startup.trust();
@@ -189,6 +190,7 @@ fn create_monitoring(
     auditor: &Arc<Auditor>,
     kafka: &Arc<kafka::Metrics>,
     pools: &Arc<kafka::Pools>,
+    admin: std::net::SocketAddr,
 ) -> Sources {
     let Parts { vitals, metadata, reconciler, broker, quorum, http, extensions, .. } = parts;
     let ControlService { handles, delivery, links, clock, .. } = control;
@@ -220,6 +222,7 @@ fn create_monitoring(
             Arc::clone(kafka),
             Arc::clone(&broker.clock),
             vitals.started,
+            admin,
         ),
         extensions: extensions.clone(),
     };

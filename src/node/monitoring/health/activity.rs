@@ -6,6 +6,7 @@ use purlin_base::env::sync::Mutex;
 use purlin_broker::kafka::Metrics;
 use purlin_console::limits::console::SAMPLE_MS;
 use std::collections::VecDeque;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -20,12 +21,19 @@ pub(crate) struct History {
     clock: Arc<dyn Clock>,
     /// When the node started.
     started: Instant,
+    /// The address to which the admin port is bound.
+    admin: SocketAddr,
     samples: Mutex<Samples>,
 }
 
 impl History {
-    pub(crate) fn new(kafka: Arc<Metrics>, clock: Arc<dyn Clock>, started: Instant) -> Self {
-        Self { kafka, clock, started, samples: Mutex::default() }
+    pub(crate) fn new(
+        kafka: Arc<Metrics>,
+        clock: Arc<dyn Clock>,
+        started: Instant,
+        admin: SocketAddr,
+    ) -> Self {
+        Self { kafka, clock, started, admin, samples: Mutex::default() }
     }
 
     /// Takes a sample, and returns the milliseconds until the next is due. Samples fall on multiples
@@ -48,6 +56,7 @@ impl History {
             uptime_ms: u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX),
             connections: Metrics::get(&self.kafka.connections_open),
             samples: self.samples.lock().rates.iter().copied().collect(),
+            admin: Some(self.admin),
         }
     }
 }

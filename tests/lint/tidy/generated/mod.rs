@@ -36,6 +36,7 @@ fn fill(page: &str, mut table: impl FnMut(&str) -> String) -> String {
     let mut parts = page.split(START);
     let mut filled = parts.next().unwrap_or_default().to_owned();
     for (words, part) in regions(page).zip(parts) {
+        assert!(!filled.ends_with("|\n"), "a row of a table is left above the region `{words}`");
         let (_, after) = part.split_once(END).unwrap_or_else(|| panic!("`{words}` has no {END}"));
         filled += &format!("{START}{words} -->\n\n{}\n{END}{after}", table(words));
     }
@@ -46,4 +47,10 @@ fn fill(page: &str, mut table: impl FnMut(&str) -> String) -> String {
 fn only_the_regions_of_a_page_are_replaced() {
     let page = |table| format!("before\n{START}a b -->\n\n{table}\n\n{END}\nafter\n");
     assert_eq!(fill(&page("stale"), |words| format!("[{words}]\n")), page("[a b]"));
+}
+
+#[test]
+#[should_panic = "a row of a table is left above"]
+fn a_header_outside_its_region_is_seen() {
+    fill(&format!("| Name | Meaning |\n{START}a -->\n\n{END}\n"), |_| String::new());
 }
