@@ -6,7 +6,7 @@
 //! failed.
 
 use super::waiters::{Outcome, Waiter};
-use super::{Acks, Appended, Error, Inner, Offsets, Partition, TxnGuard};
+use super::{Acks, Appended, CommitWait, Error, Inner, Offsets, Partition, TxnGuard};
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{LeaderEpoch, Offset};
 use purlin_storage::{IncomingBatch, KeyError, Origin};
@@ -32,6 +32,18 @@ pub struct Written {
     /// Whether the write's result comes from [`Group::commit`]. That is so with `acks=all`, and
     /// during a planned change of leader also with `acks=1`.
     pub waits: bool,
+}
+
+/// Tells how the wait of a [`Group`] went, also if that wait was abandoned.
+#[derive(Debug)]
+pub struct CommitWatch(Arc<Waiter>);
+
+impl CommitWatch {
+    /// Describes the wait. It must be called after the group is committed or dropped.
+    #[must_use]
+    pub fn finish(self) -> Option<CommitWait> {
+        self.0.take_wait()
+    }
 }
 
 impl Group {
@@ -73,6 +85,12 @@ impl Group {
         self.waiter.is_some()
     }
 
+    /// Watches the wait for the commits, if any write waits.
+    #[must_use]
+    pub fn watch(&self) -> Option<CommitWatch> {
+        self.waiter.clone().map(CommitWatch)
+    }
+
     /// Waits for all commits, at most until `deadline`. Gives the outcome of each write that waits,
     /// in the order of the appends. They fail as [`Partition::committed`] does.
     pub async fn commit(self, deadline: Instant) -> impl Iterator<Item = Result<(), Error>> {
@@ -106,22 +124,24 @@ impl Group {
         let needed = appended.last_offset.next();
         self.waiting_writes.push((partition.weak_self.clone(), needed));
         match inner.outcome_of(appended) {
-            Some(outcome) => waiter.finish(row, outcome),
-            None => inner.waiters.add(needed, waiter, row),
+            Some(outcome) => waiter.finish(row, outcome, None),
+            None => inner.waiters.add(needed, waiter, row, &inner.replica),
         }
     }
 }
 
 impl Drop for Group {
     fn drop(&mut self) {
-        let Some(waiter) = self.waiter.as_ref().filter(|waiter| waiter.is_pending()) else {
-            return;
-        };
-        for ((partition, needed), outcome) in self.waiting_writes.iter().zip(waiter.outcomes()) {
-            if let Some(partition) = partition.upgrade().filter(|_| outcome.is_none()) {
-                partition.lock().waiters.remove(*needed, waiter);
+        let Some(waiter) = &self.waiter else { return };
+        if waiter.is_pending() {
+            for ((partition, needed), outcome) in self.waiting_writes.iter().zip(waiter.outcomes())
+            {
+                if let Some(partition) = partition.upgrade().filter(|_| outcome.is_none()) {
+                    partition.lock().waiters.remove(*needed, waiter);
+                }
             }
         }
+        waiter.name_slowest(|row| std::mem::take(&mut self.waiting_writes[row].0));
     }
 }
 

@@ -17,6 +17,7 @@
 
 use super::Inner;
 use super::position::FollowerStatus;
+use super::timeline::LEADER;
 use crate::replica::FlushReport;
 use crate::replica::fast_path::{self, CommitInput, Tally, TallyOutcome};
 use purlin_base::env::sync::Mutex;
@@ -24,6 +25,7 @@ use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{NodeId, Offset};
 use purlin_storage::{FlushJob, LoggedFlush};
 use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::time::Instant;
 
 /// The flush and the acknowledgements that wait for the next holder of the partition's lock.
 #[derive(Debug, Default)]
@@ -42,6 +44,16 @@ struct Contents {
     /// because the log may have been truncated meanwhile.
     in_flight: Option<Offset>,
     flush: Option<Flush>,
+    /// The latest advance of each replica among the inputs that a leader's tally holds.
+    arrivals: Vec<Arrival>,
+}
+
+/// Since the time `at`, the replica `node` has had the writes below `reached`.
+#[derive(Debug)]
+struct Arrival {
+    node: NodeId,
+    reached: Offset,
+    at: Instant,
 }
 
 /// What the inbox knows of the replica, which lets it handle a result without the partition's lock.
@@ -99,7 +111,7 @@ impl Inbox {
                 return FlushDisposition::Refused;
             }
             let disposition = match &mut contents.role {
-                Some(Role::Leader(tally)) => match tally.hold(CommitInput::Flushed(upto)) {
+                Some(Role::Leader(_)) => match contents.hold(CommitInput::Flushed(upto)) {
                     TallyOutcome::Held => FlushDisposition::Held,
                     TallyOutcome::Due | TallyOutcome::NeedsSlowPath => {
                         return FlushDisposition::Refused;
@@ -117,9 +129,7 @@ impl Inbox {
 
     /// Offers a follower's acknowledgement to the inbox, which keeps it if it completes no commit.
     pub(super) fn post_fetch(&self, fetch: CommitInput) -> TallyOutcome {
-        self.with_contents(|contents| {
-            contents.tally().map_or(TallyOutcome::NeedsSlowPath, |tally| tally.hold(fetch))
-        })
+        self.with_contents(|contents| contents.hold(fetch))
     }
 
     /// The follower's fetch position, if it is in sync and has no corruption.
@@ -192,6 +202,22 @@ impl Contents {
         }
     }
 
+    /// Offers `input` to the tally. If the tally holds it, its time is kept for the waiting writes.
+    fn hold(&mut self, input: CommitInput) -> TallyOutcome {
+        let Some(tally) = self.tally() else { return TallyOutcome::NeedsSlowPath };
+        let advance = tally.advance_of(input);
+        let outcome = tally.hold(input);
+        if let Some(reached) = advance.filter(|_| outcome == TallyOutcome::Held) {
+            let node = match input {
+                CommitInput::Flushed(_) => LEADER,
+                CommitInput::Fetched { claim, .. } => claim.follower,
+            };
+            self.arrivals.retain(|earlier| earlier.node != node);
+            self.arrivals.push(Arrival { node, reached, at: Instant::now() });
+        }
+        outcome
+    }
+
     /// Hands the flush back to the log. Returns the flushed offset if the flush has ended, and
     /// cancels one that has not begun.
     fn end_flush(&mut self, inner: &mut Inner) -> Option<Offset> {
@@ -212,6 +238,9 @@ impl Contents {
     }
 
     fn deliver(&mut self, inner: &mut Inner, flushed: Option<Offset>) {
+        for Arrival { node, reached, at } in self.arrivals.drain(..) {
+            inner.waiters.note_arrival(node, reached, || at);
+        }
         let flushed = self.end_flush(inner).or(flushed);
         let tally = self.tally().filter(|tally| tally.has_fetches());
         if flushed.is_some() || tally.is_some() {

@@ -74,6 +74,7 @@ pub mod serve;
 mod shared_history;
 mod table;
 mod tiers;
+mod timeline;
 mod transactions;
 mod upload;
 mod upstream_start;
@@ -90,7 +91,7 @@ pub use corruption::LogSummary;
 pub use error::Error;
 pub use follow::{Applied, FollowError, LeaderResponse};
 pub use followers::{ReplicaFetch, ReplicaFetchResult, ReplicaRecords};
-pub use group::{Group, Written};
+pub use group::{CommitWatch, Group, Written};
 pub use lifecycle::{Assignment, OpenOptions};
 pub use offsets::{ListedOffset, OffsetSpec, Offsets};
 pub use position::FetchPosition;
@@ -98,6 +99,7 @@ pub use read::next_offset;
 pub use read::{Isolation, ReadRequest, ReadResult, Reads, Records};
 pub use restore_point::CompactionPause;
 pub use table::{Sweep, Table};
+pub use timeline::{CommitWait, ReplicaTime};
 pub use transactions::Marker;
 pub use transactions::TxnGuard;
 pub use upload::LocalLog;
@@ -501,6 +503,7 @@ impl Inner {
         self.effects.clear();
         rule(&mut self.replica, &mut self.effects);
         self.progress.mark(&self.replica, &*self.clock);
+        self.waiters.note_progress(&self.replica);
         match self.check_step(&self.effects) {
             Ok(()) => self.apply_effects(),
             Err(violation) => self.halt(&format!("assertion failed: {violation}")),

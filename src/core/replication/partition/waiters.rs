@@ -1,18 +1,20 @@
 //! The requests that wait for a partition: produces wait for the high watermark, and fetches for
 //! changes.
 
-use super::Error;
 use super::serve::{Index, ReadyQueue, Update};
+use super::timeline::{self, CommitWait, Timeline};
+use super::{Error, Partition};
 use crate::replica::State;
 use purlin_base::env::clock::Clock;
 use purlin_base::env::sync::Mutex;
-use purlin_base::types::Offset;
+use purlin_base::types::{NodeId, Offset};
 use slab::Slab;
 use smallvec::SmallVec;
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 /// The most produces that wait for the high watermark of one partition. The in-flight limits of
 /// connections keep the number far lower in practice.
@@ -52,8 +54,18 @@ type Outcomes = SmallVec<Option<Outcome>, 16>;
 
 /// Collects the outcomes of one produce request's writes, and wakes the request after the last. A
 /// *row* is the index of one write among them.
-#[derive(Debug, Default)]
-pub(super) struct Waiter(Mutex<Rows>);
+#[derive(Debug)]
+pub(super) struct Waiter {
+    /// When the first write was added.
+    began: Instant,
+    rows: Mutex<Rows>,
+}
+
+impl Default for Waiter {
+    fn default() -> Self {
+        Self { began: Instant::now(), rows: Mutex::default() }
+    }
+}
 
 /// The state of a `Waiter`.
 #[derive(Debug, Default)]
@@ -63,22 +75,42 @@ struct Rows {
     pending: usize,
     /// Wakes the request's task.
     task: Option<Waker>,
+    slowest: Option<SlowestWrite>,
+}
+
+/// The write of a request whose wait ended last.
+#[derive(Debug)]
+struct SlowestWrite {
+    row: usize,
+    timeline: Timeline,
+    ended: Instant,
+    /// It is set when the request's wait ends.
+    partition: Weak<Partition>,
+}
+
+impl SlowestWrite {
+    fn ending_now(row: usize, timeline: Timeline) -> Self {
+        Self { row, timeline, ended: Instant::now(), partition: Weak::new() }
+    }
 }
 
 impl Waiter {
     pub(super) fn add_row(&self) -> usize {
-        let mut rows = self.0.lock();
+        let mut rows = self.rows.lock();
         rows.pending += 1;
         rows.outcomes.push(None);
         rows.outcomes.len() - 1
     }
 
     /// Sets a row's outcome, and wakes the request after the last. It must be called once for each
-    /// row.
-    pub(super) fn finish(&self, row: usize, outcome: Outcome) {
-        let mut rows = self.0.lock();
+    /// row. A write that did not have to wait has no `timeline`.
+    pub(super) fn finish(&self, row: usize, outcome: Outcome, timeline: Option<Timeline>) {
+        let mut rows = self.rows.lock();
         rows.outcomes[row] = Some(outcome);
         rows.pending -= 1;
+        if let Some(timeline) = timeline.filter(|_| rows.pending == 0) {
+            rows.slowest = Some(SlowestWrite::ending_now(row, timeline));
+        }
         let task = if rows.pending == 0 { rows.task.take() } else { None };
         drop(rows);
         task.into_iter().for_each(Waker::wake);
@@ -86,7 +118,7 @@ impl Waiter {
 
     /// Is ready once every row has its outcome.
     pub(super) fn poll(&self, context: &Context<'_>) -> Poll<()> {
-        let mut rows = self.0.lock();
+        let mut rows = self.rows.lock();
         if rows.pending == 0 {
             return Poll::Ready(());
         }
@@ -97,11 +129,36 @@ impl Waiter {
     }
 
     pub(super) fn is_pending(&self) -> bool {
-        self.0.lock().pending > 0
+        self.rows.lock().pending > 0
     }
 
     pub(super) fn outcomes(&self) -> Outcomes {
-        self.0.lock().outcomes.clone()
+        self.rows.lock().outcomes.clone()
+    }
+
+    /// Notes that the request has stopped waiting while `row` had no outcome.
+    pub(super) fn give_up(&self, row: usize, timeline: Timeline) {
+        self.rows.lock().slowest = Some(SlowestWrite::ending_now(row, timeline));
+    }
+
+    /// Remembers the partition of the slowest write, which `partition_of` finds by its row.
+    pub(super) fn name_slowest(&self, partition_of: impl FnOnce(usize) -> Weak<Partition>) {
+        if let Some(slowest) = &mut self.rows.lock().slowest {
+            slowest.partition = partition_of(slowest.row);
+        }
+    }
+
+    /// Describes the wait of the slowest write, once.
+    pub(super) fn take_wait(&self) -> Option<CommitWait> {
+        let mut rows = self.rows.lock();
+        let SlowestWrite { row, timeline, ended, partition } = rows.slowest.take()?;
+        Some(CommitWait {
+            began: self.began.into_std(),
+            waited: ended - self.began,
+            is_committed: rows.outcomes[row] == Some(Outcome::Committed),
+            replicas: timeline.times(),
+            partition,
+        })
     }
 }
 
@@ -119,17 +176,25 @@ struct Waiting {
     needed: Offset,
     waiter: Arc<Waiter>,
     row: usize,
+    timeline: Timeline,
 }
 
 impl Waiters {
     /// Queues the write `row` of `waiter` until the high watermark reaches `needed`.
-    pub(super) fn add(&mut self, needed: Offset, waiter: &Arc<Waiter>, row: usize) {
+    pub(super) fn add(
+        &mut self,
+        needed: Offset,
+        waiter: &Arc<Waiter>,
+        row: usize,
+        replica: &State,
+    ) {
         if self.0.len() >= COMMIT_WAITERS_PER_PARTITION_MAX {
             // The queue is full, so the write fails at once. The error is a timeout, which tells
             // the client that the outcome is unknown and that it may retry.
-            return waiter.finish(row, Outcome::TimedOut);
+            return waiter.finish(row, Outcome::TimedOut, None);
         }
-        let waiting = Waiting { needed, waiter: Arc::clone(waiter), row };
+        let timeline = Timeline::of(replica, needed);
+        let waiting = Waiting { needed, waiter: Arc::clone(waiter), row, timeline };
         match self.0.back() {
             Some(last) if last.needed > needed => {
                 self.0.insert(self.0.partition_point(|entry| entry.needed <= needed), waiting);
@@ -142,8 +207,40 @@ impl Waiters {
     pub(super) fn remove(&mut self, needed: Offset, waiter: &Arc<Waiter>) {
         let first = self.0.partition_point(|entry| entry.needed < needed);
         let mut same = self.0.range(first..).take_while(|entry| entry.needed == needed);
-        if let Some(skipped) = same.position(|entry| Arc::ptr_eq(&entry.waiter, waiter)) {
-            self.0.remove(first + skipped);
+        if let Some(skipped) = same.position(|entry| Arc::ptr_eq(&entry.waiter, waiter))
+            && let Some(removed) = self.0.remove(first + skipped)
+        {
+            waiter.give_up(removed.row, removed.timeline);
+        }
+    }
+
+    /// Notes which replicas have the waiting writes now. It runs after each transition of the
+    /// replica's state machine, before the commits of that transition are reported.
+    pub(super) fn note_progress(&mut self, replica: &State) {
+        if self.0.is_empty() {
+            return;
+        }
+        let mut now = None;
+        for (node, reached) in timeline::positions(replica) {
+            if let Some(reached) = reached {
+                self.note_arrival(node, reached, || *now.get_or_insert_with(Instant::now));
+            }
+        }
+    }
+
+    /// Notes that `node` has had the writes below `reached` since the time `at`.
+    pub(super) fn note_arrival(
+        &mut self,
+        node: NodeId,
+        reached: Offset,
+        mut at: impl FnMut() -> Instant,
+    ) {
+        let count = self.0.partition_point(|entry| entry.needed <= reached);
+        // A replica gets writes in order, so the search ends at the first that it had already.
+        for Waiting { waiter, timeline, .. } in self.0.range_mut(..count).rev() {
+            if !timeline.note(node, || at() - waiter.began) {
+                break;
+            }
         }
     }
 
@@ -152,7 +249,7 @@ impl Waiters {
         while self.0.front().is_some_and(|first| first.needed <= high_watermark)
             && let Some(first) = self.0.pop_front()
         {
-            first.waiter.finish(first.row, outcome);
+            first.waiter.finish(first.row, outcome, Some(first.timeline));
         }
         if self.0.is_empty() {
             self.0.shrink_to(WAITER_SLOTS_KEPT);

@@ -122,6 +122,18 @@ impl Tally {
             .is_some()
     }
 
+    /// The offset up to which the replica that `input` is about would count towards a commit, if
+    /// `input` raises that offset.
+    #[must_use]
+    pub fn advance_of(&self, input: CommitInput) -> Option<Offset> {
+        let (member_index, position) = self.position_after(input)?;
+        let previous = member_index.map_or(self.leader_position, |at| self.members[at].position);
+        let counted = |LogOffsets { end, flushed }: LogOffsets| {
+            self.commit_rule.counted(Some(end), Some(flushed))
+        };
+        counted(position).filter(|reached| Some(*reached) > counted(previous))
+    }
+
     /// Whether the tally holds a follower's fetch.
     #[must_use]
     pub fn has_fetches(&self) -> bool {

@@ -165,6 +165,58 @@ fn what_waits_for_a_silent_follower_counts_once_that_has_left_the_isr() {
     assert_eq!(trio.leader.offsets().high_watermark, Offset(6));
 }
 
+/// The milliseconds that followers 2 and 3 and the leader took, in the order of [`Trio::flush`].
+fn times_ms(wait: &CommitWait) -> [Option<u128>; 3] {
+    [Some(NODES[1]), Some(NODES[2]), None].map(|follower| {
+        let time = wait.replicas.iter().find(|time| time.follower == follower).expect("awaited");
+        time.after.map(|after| after.as_millis())
+    })
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_knows_when_each_replica_had_it() {
+    for order in ORDERS {
+        let mut trio = Trio::new();
+        let group = trio.append();
+        let watch = group.watch().expect("it waits");
+        let mut expected = [None; 3];
+        for (at, (step_ms, total_ms)) in order.into_iter().zip([(2, 2), (3, 5), (600, 605)]) {
+            tokio::time::advance(Duration::from_millis(step_ms)).await;
+            trio.flush(at);
+            expected[at] = Some(total_ms);
+        }
+        // The time until the request's task runs again is no part of the wait.
+        tokio::time::advance(Duration::from_secs(1)).await;
+        drop(group);
+        let wait = watch.finish().expect("it has ended");
+        assert_eq!(times_ms(&wait), expected, "{order:?}");
+        assert_eq!((wait.waited.as_millis(), wait.is_committed), (605, true));
+        assert!(wait.partition.ptr_eq(&Arc::downgrade(&trio.leader.partition)));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_follower_is_named_after_a_timeout_and_after_it_has_left_the_isr() {
+    for leaves_isr in [false, true] {
+        let mut trio = Trio::new();
+        let group = trio.append();
+        let watch = group.watch().expect("it waits");
+        trio.flush(0);
+        trio.flush(2);
+        tokio::time::advance(Duration::from_millis(900)).await;
+        if leaves_isr {
+            let smaller = assignment(ME, EPOCH.0, &NODES, &NODES[..2]);
+            let smaller = Assignment { partition_epoch: PartitionEpoch(9), ..smaller };
+            trio.leader.partition.assign(ME, smaller);
+        }
+        let outcome: Result<(), Error> = group.commit(tokio::time::Instant::now()).await.collect();
+        let wait = watch.finish().expect("it has ended");
+        assert_eq!([outcome.is_ok(), wait.is_committed], [leaves_isr; 2]);
+        assert_eq!(times_ms(&wait), [Some(0), None, Some(0)]);
+        assert!(wait.waited >= Duration::from_millis(900));
+    }
+}
+
 #[test]
 fn a_second_append_shares_the_sync_that_the_first_has_prepared() {
     let mut trio = Trio::new();
