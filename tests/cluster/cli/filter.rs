@@ -1,4 +1,4 @@
-//! `consume --filter` and `--until`.
+//! `consume --filter`, `--until`, and the flags that search.
 
 use super::{fed, finish, purlin, well};
 use crate::common::broker::Broker;
@@ -197,4 +197,53 @@ fn a_group_commits_only_what_the_filter_has_judged() {
     assert!(child.0.wait().expect("ended").success());
     let rest = offsets(&broker, &["-g", "g", "-e"]).0;
     assert!(rest.ends_with(&[9]) && !rest.contains(&3), "{rest:?}");
+}
+
+#[test]
+fn a_search_tests_each_record_and_a_position_does_not() {
+    const FIRST_MS: i64 = 1_700_000_000_000;
+    let broker = Broker::start();
+    // The record at offset 2 is older than those before it.
+    let record = |(key, ms): (&str, i64)| {
+        json!({ "key": key, "value": format!("Value {ms}"), "timestamp": FIRST_MS + ms,
+            "headers": [{ "key": "h", "value": key }] })
+    };
+    fill(&broker, [("1", 10), ("1.0", 11), ("-x", 0), ("1", 13), ("b", 14)].map(record));
+    let [early, middle, late] = [5, 11, 14].map(|ms| format!("@{}", FIRST_MS + ms));
+    let cases: [(&[&str], &[usize]); 11] = [
+        (&["-e", "--key", "1"], &[0, 3]),
+        (&["-e", "--key", "-x"], &[2]),
+        (&["-e", "--text", "vALUE 1", "--header", "h=1"], &[0, 3]),
+        (&["-e", "--key", "1", "--filter", ".offset > 0", "-n", "1"], &[3]),
+        (&["--before", &early], &[2]),
+        (&["--since", &middle, "--before", &late], &[1, 3]),
+        (&["--offset", &middle, "--until", &late], &[1, 2, 3]),
+        (&["--since", "3", "--before", "99"], &[3, 4]),
+        (&["-e", "--since", "99"], &[]),
+        (&["--offset", "0:1", "--until", "0:3"], &[1, 2]),
+        (&["--until", "@2099-01-01", "--key", "b"], &[4]),
+    ];
+    for (flags, expected) in cases {
+        assert_eq!(offsets(&broker, flags), (expected.to_vec(), String::new()), "{flags:?}");
+    }
+    for flags in [&["--until", &early][..], &["--until", &middle, "--key", "-x"]] {
+        let (found, said) = offsets(&broker, flags);
+        assert!(found.is_empty() && said.contains("--since and --before"), "{flags:?}: {said}");
+    }
+
+    let long = "x".repeat(257);
+    let refusals: [(&[&str], i32, &str); 8] = [
+        (&["--text", &long], 2, "--text must be at most 256 bytes"),
+        (&["--key", "x", "--key-format", "int"], 2, "--key: expected a whole number"),
+        (&["--since", "latest"], 2, "neither an offset nor"),
+        (&["--key", "1", "--share", "workers"], 2, "cannot be used with"),
+        (&["--offset", "0:1", "--group", "readers"], 2, "a group chooses its own partitions"),
+        (&["--offset", "0:1", "--until", "1:3"], 2, "the same partitions"),
+        (&["--offset", "0:1,0:2"], 2, "each partition one offset"),
+        (&["--offset", "0:99", "-e"], 1, "99"),
+    ];
+    for (flags, code, cause) in refusals {
+        let output = finish(&mut purlin(&broker, &[&["consume", "t"], flags].concat()));
+        assert!(output.code == code && output.all().contains(cause), "{flags:?}: {}", output.all());
+    }
 }

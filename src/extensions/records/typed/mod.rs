@@ -10,7 +10,8 @@ mod decode;
 mod encode;
 mod encoders;
 mod number;
-pub mod text;
+pub mod plain_json;
+pub(crate) mod text;
 
 pub use decode::{Decoded, Decoder, Numbers, Part, WireFormat};
 pub use encode::Encoder;

@@ -11,7 +11,7 @@ const NESTING_MAX: usize = 3;
 
 /// Yields copies of JSON text, each with one more level of escapes resolved. It stops once no
 /// remaining escape could hide a character of the search term `wanted`.
-pub fn unescaped(text: &[u8], wanted: &str) -> impl Iterator<Item = Vec<u8>> {
+pub(crate) fn unescaped(text: &[u8], wanted: &str) -> impl Iterator<Item = Vec<u8>> {
     let first = unescape(text, wanted);
     let is_nested = first.is_some()
         && text.windows(3).any(|window| matches!(window, [b'{' | b'[', b'\\', b'"']));

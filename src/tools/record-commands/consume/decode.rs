@@ -45,10 +45,6 @@ impl Decoding {
                 Ok(Some(decoded)) => {
                     *part.pick(&mut schemas.key, &mut schemas.value) = Some(decoded.written);
                     decoded.apply(part, record, &mut numbers);
-                    // A record header that names this part's schema is dropped, because it
-                    // describes the encoded bytes and would be wrong if the output were produced
-                    // again.
-                    record.headers.retain(|header| !part.is_named_by(header));
                 }
                 Err(Error::Invalid(cause)) if self.failed == 0 && !has_failed => {
                     has_failed = true;

@@ -3,31 +3,31 @@
 
 mod decode;
 mod printer;
+mod selection;
 mod share;
 mod sink;
 mod source;
+mod span;
 
 use super::formats::FormatArgs;
 use super::framing::FramingArgs;
 use super::template::{TEMPLATE_HELP, Template};
 use decode::Decoding;
 use printer::Printer;
-use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::env::spawn;
-use purlin_base::types::text::shell_word;
-use purlin_client_core::StartAt;
 use purlin_client_core::consumer::Isolation;
 use purlin_client_core::group::Next;
 use purlin_records::jq;
-use purlin_records::time::start_at;
 use purlin_terminal::connect::{Connect, block_on};
 use purlin_terminal::failure::Failure;
 use purlin_terminal::interrupt::Interrupts;
 use purlin_terminal::registry::RegistryFlag;
 use purlin_terminal::text::unescape;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use selection::{Selection, SelectionArgs};
 use sink::Sink;
 use source::Source;
+use span::Span;
 use std::io;
 use std::time::{Duration, Instant};
 
@@ -38,6 +38,7 @@ use std::time::{Duration, Instant};
     purlin consume logs --offset -10 --exit-at-end\n  \
     purlin consume logs --offset @-1h -o jsonl | jq .value\n  \
     purlin consume orders -e --filter '.value.total > 100 and .headers.source == \"web\"'\n  \
+    purlin consume logs --text timeout --since @-2h --before @-1h\n  \
     purlin consume logs -n 5 -f '%T %k: %s\\n'\n  \
     purlin consume orders returns --group billing -o jsonl\n  \
     purlin consume orders --decode --filter '.value.total > 100'\n  \
@@ -64,7 +65,8 @@ pub struct ConsumeArgs {
           requires = "group", help_heading = "Groups")]
     commit: CommitWhen,
     /// Where to begin in each partition: earliest, latest, an offset, -N for the last N records, or
-    /// @TIMESTAMP (milliseconds, a date, or a span before now such as @-1h)
+    /// @TIMESTAMP (milliseconds, a date, or a span before now such as @-1h). A list such as
+    /// 0:17,1:5 reads only those partitions, each from its offset
     /// [default: latest; earliest with --exit-at-end]. With --group only where the group has
     /// committed nothing [default: earliest]. With --share only where the group has not started
     /// [default: its share.auto.offset.reset]
@@ -73,7 +75,8 @@ pub struct ConsumeArgs {
     /// The same as --offset earliest
     #[arg(long, conflicts_with = "offset", help_heading = "What to read")]
     from_beginning: bool,
-    /// Stop in each partition before this offset or @TIMESTAMP; implies --exit-at-end
+    /// Stop in each partition before this offset, before the first record that has reached this
+    /// @TIMESTAMP, or before its offset in a list such as 0:40,1:32; implies --exit-at-end
     #[arg(long, value_name = "WHERE", conflicts_with = "group", help_heading = "What to read")]
     until: Option<String>,
     /// Print only the records for which this jq filter gives anything but false or null. It sees
@@ -81,6 +84,8 @@ pub struct ConsumeArgs {
     /// on a record, so does the command; (JQ)? leaves such records out
     #[arg(long, value_name = "JQ", allow_hyphen_values = true, help_heading = "What to read")]
     filter: Option<String>,
+    #[command(flatten)]
+    selection: SelectionArgs,
     /// Print keys and values that were written with an Avro, Protobuf or JSON schema as JSON
     #[arg(long, help_heading = "Schemas")]
     decode: bool,
@@ -192,10 +197,11 @@ pub fn run(mut args: ConsumeArgs) -> Result<(), Failure> {
                 .to_owned(),
         ));
     }
-    args.exit_at_end |= args.until.is_some();
-    let range = (args.start()?, args.until()?);
+    let selection = args.selection.parse(args.formats.get().key)?;
+    args.exit_at_end |= args.until.is_some() || selection.range.before.is_some();
+    let span = Span::parse(&args, selection.range)?;
     let printer = args.printer()?;
-    block_on(consume(args, range, printer))
+    block_on(consume(args, span, selection, printer))
 }
 
 impl ConsumeArgs {
@@ -208,37 +214,6 @@ impl ConsumeArgs {
                 "'{pattern}' is a pattern, and only groups read by pattern: add --group GROUP"
             ))),
             _ => Ok(()),
-        }
-    }
-
-    /// Returns where reading begins, from `--offset` and the flags that set its default.
-    fn start(&self) -> Result<StartAt, Failure> {
-        let invalid = |why: String| Failure::Usage(format!("--offset: {why}"));
-        match self.offset.as_deref() {
-            _ if self.from_beginning => Ok(StartAt::Earliest),
-            None if self.exit_at_end || self.group.is_some() => Ok(StartAt::Earliest),
-            None => Ok(StartAt::Latest),
-            Some(text) => match start_at(text, SystemClock.now()).map_err(invalid)? {
-                StartAt::Offset(_) if self.group.is_some() || self.share.is_some() => {
-                    Err(invalid(format!(
-                        "a group resumes at its committed offsets; purlin group seek GROUP --to {} moves it",
-                        shell_word(text)
-                    )))
-                }
-                start => Ok(start),
-            },
-        }
-    }
-
-    /// Parses `--until`, the position before which reading stops.
-    fn until(&self) -> Result<Option<StartAt>, Failure> {
-        let Some(text) = &self.until else { return Ok(None) };
-        match start_at(text, SystemClock.now()) {
-            Ok(end @ (StartAt::Offset(_) | StartAt::Timestamp(_))) => Ok(Some(end)),
-            Err(why) if text.starts_with('@') => Err(Failure::Usage(format!("--until: {why}"))),
-            _ => Err(Failure::Usage(format!(
-                "--until: '{text}' is neither an offset nor @TIMESTAMP"
-            ))),
         }
     }
 
@@ -270,7 +245,8 @@ impl ConsumeArgs {
 
 async fn consume(
     args: ConsumeArgs,
-    (start, until): (StartAt, Option<StartAt>),
+    span: Span,
+    selection: Selection,
     printer: Printer,
 ) -> Result<(), Failure> {
     let filter = match &args.filter {
@@ -284,12 +260,13 @@ async fn consume(
     };
     let decoding = Decoding::new(registry, args.formats.get());
     if let Some(group) = &args.share {
-        let start = (args.from_beginning || args.offset.is_some()).then_some(start);
+        let start = (args.from_beginning || args.offset.is_some()).then_some(span.start);
         let queue = share::Queue::join(&cluster, &args, group, start).await?;
-        return queue.print(Sink::new(&args, printer, decoding, filter)).await;
+        return queue.print(Sink::new(&args, printer, decoding, selection, filter)).await;
     }
-    let mut source = Source::open(&cluster, &args, start, until).await?;
-    let mut sink = Sink::new(&args, printer, decoding, filter);
+    let is_search = filter.is_some() || !selection.criteria.is_empty();
+    let mut source = Source::open(&cluster, &args, &span, is_search).await?;
+    let mut sink = Sink::new(&args, printer, decoding, selection, filter);
     let mut interrupts = Interrupts::listen()?;
     let exit_watchdog = spawn::spawn("last-resort", exit_after_interrupt(interrupts.clone()));
     let result = until_stopped(print_all(&mut source, &mut sink), &mut interrupts).await;

@@ -6,11 +6,13 @@
 use super::ConsumeArgs;
 use super::decode::Decoding;
 use super::printer::Printer;
+use super::selection::Selection;
 use bytes::Bytes;
 use purlin_base::types::Offset;
 use purlin_client_core::consumer::{AssignedPartition, Batch, ConsumerRecord};
 use purlin_records::jq::Filter;
 use purlin_records::json_record::Schemas;
+use purlin_records::typed::Part;
 use purlin_terminal::failure::{Failure, warn};
 use purlin_terminal::limits;
 use purlin_terminal::progress::Progress;
@@ -31,7 +33,7 @@ enum OnFailure {
     Reject,
 }
 
-/// Takes the consumed records, and prints those that the filter selects.
+/// Takes the consumed records, and prints those that the selection and the filter let through.
 pub(super) struct Sink {
     out: BufWriter<io::StdoutLock<'static>>,
     printer: Printer,
@@ -39,6 +41,7 @@ pub(super) struct Sink {
     null: &'static [u8],
     /// Decodes keys and values before they are filtered, if that was requested.
     decoding: Option<Decoding>,
+    selection: Selection,
     filter: Option<Filter>,
     /// The schemas of the decoded records that are waiting in the filter, by offset.
     schemas: BTreeMap<Offset, Schemas>,
@@ -66,11 +69,14 @@ impl Sink {
         args: &ConsumeArgs,
         printer: Printer,
         decoding: Option<Decoding>,
+        selection: Selection,
         filter: Option<Filter>,
     ) -> Self {
         let is_terminal = io::stdout().is_terminal();
         // Unfiltered records on a terminal show the progress themselves.
-        let shows_progress = !args.quiet && (!is_terminal || filter.is_some());
+        let is_filtered =
+            filter.is_some() || !selection.criteria.is_empty() || selection.range.before.is_some();
+        let shows_progress = !args.quiet && (!is_terminal || is_filtered);
         let on_failure = match (&args.share, &args.group) {
             (Some(_), _) => OnFailure::Reject,
             (None, Some(_)) => OnFailure::Stop,
@@ -82,6 +88,7 @@ impl Sink {
             printer,
             null: if args.null { b"NULL" } else { b"" },
             decoding,
+            selection,
             filter,
             schemas: BTreeMap::new(),
             progress: Progress::new(shows_progress),
@@ -146,15 +153,22 @@ impl Sink {
         Ok(failures(self) == before)
     }
 
-    /// Decodes a record, and prints it or queues it in the filter.
+    /// Decodes a record, and prints it or queues it in the filter, unless it is not selected.
     async fn add(&mut self, mut record: ConsumerRecord) -> Result<(), Failure> {
         let length = |field: &Option<Bytes>| field.as_ref().map_or(0, Bytes::len);
         self.progress.add(1, (length(&record.key) + length(&record.value)) as u64);
+        if !self.selection.range.contains(&record) {
+            return Ok(());
+        }
         let (schemas, numbers) = match &mut self.decoding {
             Some(decoding) => decoding.apply(&mut record).await?,
             None => Default::default(),
         };
-        let Some(filter) = &mut self.filter else { return Ok(self.write(&record, schemas)?) };
+        let criteria = &self.selection.criteria;
+        if !criteria.is_empty() && !criteria.matches(&record, schemas.key.is_some()) {
+            return Ok(());
+        }
+        let Some(filter) = &mut self.filter else { return Ok(self.write(&mut record, schemas)?) };
         if schemas != Schemas::default() {
             self.schemas.insert(record.offset, schemas);
         }
@@ -168,7 +182,7 @@ impl Sink {
     async fn print_matches(&mut self) -> Result<(), Failure> {
         while self.remaining > 0
             && let Some(filter) = &mut self.filter
-            && let Some((record, is_match)) = filter.next().await?
+            && let Some((mut record, is_match)) = filter.next().await?
         {
             if self.on_failure == OnFailure::Stop && filter.failures().is_some() {
                 self.resume_offset = record.offset;
@@ -177,7 +191,7 @@ impl Sink {
             }
             if is_match {
                 let schemas = self.schemas.remove(&record.offset).unwrap_or_default();
-                self.write(&record, schemas)?;
+                self.write(&mut record, schemas)?;
             }
             self.resume_offset = record.offset.next();
         }
@@ -198,7 +212,14 @@ impl Sink {
         Ok(())
     }
 
-    fn write(&mut self, record: &ConsumerRecord, schemas: Schemas) -> io::Result<()> {
+    fn write(&mut self, record: &mut ConsumerRecord, schemas: Schemas) -> io::Result<()> {
+        for (part, written) in [(Part::Key, schemas.key), (Part::Value, schemas.value)] {
+            // A header that names the schema of a decoded part is dropped, because it describes
+            // the encoded bytes and would be wrong if the output were produced again.
+            if written.is_some() {
+                record.headers.retain(|header| !part.is_named_by(header));
+            }
+        }
         self.printer.write(record, schemas, self.null, &mut self.out)?;
         self.resume_offset = record.offset.next();
         self.remaining -= 1;

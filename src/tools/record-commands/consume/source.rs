@@ -1,11 +1,13 @@
 //! Where `purlin consume` reads from: partitions that the command chooses itself, or partitions
 //! that a consumer group assigns to it.
 
+use super::span::Span;
 use super::{CommitWhen, ConsumeArgs};
 use purlin_base::types::Offset;
 use purlin_client_core::admin::health::join_first_names;
 use purlin_client_core::consumer::{Isolation, Lookup};
 use purlin_client_core::group::Next;
+use purlin_client_core::holds::{Finder, Hold};
 use purlin_client_core::{
     Cluster, Consumer, ConsumerOptions, GroupConsumer, GroupOptions, StartAt,
 };
@@ -31,16 +33,17 @@ pub(super) enum Source {
 }
 
 impl Source {
-    /// Finds the position to begin at, or joins the group.
+    /// Finds the position to begin at, or joins the group. `is_search` says that only the records
+    /// with certain contents are printed.
     pub(super) async fn open(
         cluster: &Arc<Cluster>,
         args: &ConsumeArgs,
-        start: StartAt,
-        until: Option<StartAt>,
+        span: &Span,
+        is_search: bool,
     ) -> Result<Self, Failure> {
         let options = ConsumerOptions { isolation: args.isolation(), ..ConsumerOptions::default() };
         if let Some(group) = &args.group {
-            warn_of_open_transactions(cluster, args, None).await;
+            warn_of_open_transactions(cluster, args, span).await;
             // As with librdkafka, a name that begins with ^ is a pattern.
             let (patterns, topics): (Vec<String>, Vec<String>) =
                 args.topics.iter().cloned().partition(|name| name.starts_with('^'));
@@ -53,7 +56,7 @@ impl Source {
                 topics,
                 pattern,
                 exit_at_end: args.exit_at_end,
-                consumer: ConsumerOptions { reset: Some(start), ..options },
+                consumer: ConsumerOptions { reset: Some(span.start), ..options },
                 commit_interval_ms: match args.commit {
                     CommitWhen::Auto => GroupOptions::default().commit_interval_ms,
                     CommitWhen::End | CommitWhen::Never => None,
@@ -64,12 +67,16 @@ impl Source {
             return Ok(Self::Group(Box::new(consumer), args.commit));
         }
         let mut consumer = Consumer::new(cluster.clone(), options);
+        let isolation = args.isolation();
         for topic in &args.topics {
-            consumer.assign(topic, &args.partition, start).await?;
+            let lookup = Lookup { cluster, topic, isolation, accepts_read_only: true };
+            span.assign(&mut consumer, lookup).await?;
         }
         // This lists the partitions that have no leader with a quorum, and are therefore read from
         // a replica that may lack the newest records.
         let mut read_only = Vec::new();
+        // This is set if a time in `--until` leaves records of a partition unread.
+        let mut stops_at_time = false;
         for topic in &args.topics {
             let all = consumer.progress();
             let selected: Vec<i32> = all
@@ -85,12 +92,25 @@ impl Source {
                 read_only.extend(read_only_partitions.map(name));
                 continue;
             }
-            let isolation = args.isolation();
             let lookup = Lookup { cluster, topic, isolation, accepts_read_only: true };
-            for (partition, end) in lookup.ends_before(&selected, until).await? {
-                consumer.stop_at(topic, partition, end.offset);
-                read_only.extend(end.is_provisional.then(|| name(partition)));
+            let stops = lookup.ends_before(&selected, span.until).await?;
+            for (partition, stop) in &stops {
+                consumer.stop_at(topic, *partition, span.stop(*partition, stop.offset));
+                read_only.extend(stop.is_provisional.then(|| name(*partition)));
             }
+            if matches!(span.until, Some(StartAt::Timestamp(_))) {
+                for (partition, end) in lookup.ends(&selected).await? {
+                    stops_at_time |=
+                        stops.get(&partition).is_some_and(|stop| stop.offset < end.offset);
+                }
+            }
+        }
+        // The user may conclude from a search, or from no output, that a record does not exist.
+        if stops_at_time && (is_search || consumer.is_finished()) {
+            warn(
+                "--until stops at the first record that has reached its time, and misses later \
+                 ones with earlier timestamps; --since and --before test each record's own time",
+            );
         }
         if !read_only.is_empty() {
             let _ = writeln!(
@@ -101,7 +121,7 @@ impl Source {
             );
         }
         if read_only.is_empty() {
-            warn_of_open_transactions(cluster, args, until).await;
+            warn_of_open_transactions(cluster, args, span).await;
         }
         Ok(Self::Standalone(Box::new(consumer)))
     }
@@ -186,43 +206,34 @@ impl Source {
 
 /// Warns of each partition where an open transaction ends the read early. Errors are ignored, since
 /// the read itself reports them.
-async fn warn_of_open_transactions(cluster: &Cluster, args: &ConsumeArgs, until: Option<StartAt>) {
+async fn warn_of_open_transactions(cluster: &Cluster, args: &ConsumeArgs, span: &Span) {
     if args.exit_at_end && args.isolation() == Isolation::ReadCommitted {
         let named = args.topics.iter().filter(|topic| !topic.starts_with('^'));
-        let search = named.map(|topic| warn_if_held_back(cluster, topic, &args.partition, until));
+        let search = named.map(|topic| warn_if_held_back(cluster, topic, span));
         let _ = tokio::time::timeout(SEARCH_MAX, futures::future::join_all(search)).await;
     }
 }
 
-/// Warns if open transactions hide records in the `selected` partitions of one topic, or in any if
-/// `selected` is empty. Returns `None` if it gave no warning.
-async fn warn_if_held_back(
-    cluster: &Cluster,
-    topic: &str,
-    selected: &[i32],
-    until: Option<StartAt>,
-) -> Option<()> {
+/// Warns if open transactions hide records of one topic within `span`. Returns `None` if it gave no
+/// warning.
+async fn warn_if_held_back(cluster: &Cluster, topic: &str, span: &Span) -> Option<()> {
     let count = cluster.require_topic(topic).await.ok()?.partitions.len();
-    let is_chosen = |index: &i32| selected.is_empty() || selected.contains(index);
-    let partitions = Vec::from_iter((0..).take(count).filter(is_chosen));
-    let ends = |isolation| {
-        Lookup { cluster, topic, isolation, accepts_read_only: true }
-            .ends_before(&partitions, until)
-    };
-    // The high watermarks are read first, so that a record that arrives between the two requests
-    // does not seem hidden by a transaction.
-    let high_watermarks = ends(Isolation::ReadUncommitted).await.ok()?;
-    let stable_offsets = ends(Isolation::ReadCommitted).await.ok()?;
-    let held_back = stable_offsets.iter().filter(|(index, end)| {
-        high_watermarks.get(index).is_some_and(|all| end.offset < all.offset)
+    let is_chosen = |index: &i32| span.partitions.is_empty() || span.partitions.contains(index);
+    let chosen = (0..).take(count).filter(is_chosen).map(|index| (topic.to_owned(), index));
+    let mut holds = Finder::new(cluster).in_partitions(&Vec::from_iter(chosen)).await.found;
+    // Reading stops at the first hold of each partition.
+    holds.dedup_by_key(|hold| hold.partition);
+    let held = Vec::from_iter(holds.iter().map(|hold| hold.partition));
+    let isolation = Isolation::ReadUncommitted;
+    let lookup = Lookup { cluster, topic, isolation, accepts_read_only: true };
+    let ends = lookup.ends_before(&held, span.until).await.ok()?;
+    holds.retain(|hold| {
+        let stop = ends.get(&hold.partition).map(|end| span.stop(hold.partition, end.offset));
+        span.range.is_held_by(hold) && stop.is_some_and(|stop| hold.first_offset < stop)
     });
-    let held_back = Vec::from_iter(
-        held_back.map(|(index, end)| format!("{topic}-{index} at offset {}", end.offset)),
-    );
-    (!held_back.is_empty()).then(|| {
-        warn(&format!(
-            "an open transaction hides the later records of {}; see purlin txn list",
-            join_first_names(&held_back)
-        ));
-    })
+    let place = |hold: &Hold| format!("{topic}-{} at offset {}", hold.partition, hold.first_offset);
+    let next = holds.first()?.command().unwrap_or_else(|| "purlin txn list".to_owned());
+    let places = join_first_names(&Vec::from_iter(holds.iter().map(place)));
+    warn(&format!("an open transaction hides the later records of {places}; next: {next}"));
+    Some(())
 }

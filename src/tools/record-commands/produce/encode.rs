@@ -4,15 +4,11 @@
 use crate::formats::FormatArgs;
 use purlin_client_core::Cluster;
 use purlin_records::schema_client::{Registry, Selector};
-use purlin_records::typed::{Encoder, Encoders, Part};
+use purlin_records::typed::{Encoder, Encoders, Part, plain_json};
 use purlin_terminal::connect::Connect;
 use purlin_terminal::failure::{Failure, warn};
 use purlin_terminal::registry::{RegistryFlag, explain};
 use std::sync::Arc;
-use std::time::Duration;
-
-/// How long `purlin produce` waits to learn whether a topic has a schema.
-const CLI_SUBJECT_LOOKUP_MS: u64 = 2_000;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct SchemaArgs {
@@ -62,12 +58,8 @@ impl SchemaArgs {
         // `outside` is a registry other than the cluster's own, if the user has configured one.
         let Ok(outside) = self.registry.outside(connect) else { return };
         let registry = outside.unwrap_or_else(|| Registry::through(cluster));
-        let subject = format!("{topic}-value");
-        let limit = Duration::from_millis(CLI_SUBJECT_LOOKUP_MS);
-        if let Ok(Ok(_)) = tokio::time::timeout(limit, registry.versions(&subject, false)).await {
-            warn(&format!(
-                "the values are sent as plain JSON, but '{topic}' has a schema; to encode them, add --schema {subject}"
-            ));
+        if let Some(warning) = plain_json::warning(&registry, topic).await {
+            warn(&warning);
         }
     }
 

@@ -16,7 +16,7 @@ use purlin_base::protocol::records::Header;
 use purlin_client_core::ProducerRecord;
 use purlin_records::json_record;
 use purlin_records::typed::csv::Reader;
-use purlin_records::typed::{Encoders, Part};
+use purlin_records::typed::Encoders;
 use purlin_schema::WorkBudget;
 use purlin_terminal::failure::{Failure, warn};
 use std::fmt;
@@ -162,10 +162,8 @@ pub(super) fn read_all(
     }
     let mut plain_json = (!settings.encoders.has_value()).then_some(plain_json);
     let mut deliver = |chunk: Chunk| {
-        let is_json = |(_, record): &(_, ProducerRecord)| {
-            record.value.as_ref().is_some_and(|value| value.starts_with(b"{"))
-                && !record.headers.iter().any(|header| Part::Value.is_named_by(header))
-        };
+        let is_json =
+            |(_, record): &(_, ProducerRecord)| purlin_records::typed::plain_json::is_in(record);
         if let Some(signal) =
             plain_json.take().filter(|_| chunk.records.first().is_some_and(is_json))
         {
