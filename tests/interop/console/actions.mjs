@@ -344,7 +344,7 @@ export async function actionsWithLogins() {
     await open('')
     await showsRow('allowed')
     assert.equal(await main.locator('tbody tr').count(), 1)
-    assert.deepEqual(await page.locator('#nav a').allTextContents(), ['Topics'])
+    assert.deepEqual(await page.locator('#nav a').allTextContents(), ['Topics', 'Top', 'Clients', 'Slow requests', 'Events'])
     await page.locator('#about dd', { hasText: 'ann' }).waitFor()
     await look('login-landing')
     await click('Browse', 'link')

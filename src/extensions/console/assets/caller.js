@@ -6,6 +6,18 @@ import { quoted } from './format.js'
 /** Set before any page loads. @type {{ info: Maybe<Info> }} */
 export const caller = { info: null }
 
+let held = Promise.resolve()
+
+/** Resolves when pages may read. A request with a login that has ended would make the browser ask for another. */
+export const mayRead = () => held
+
+/** Keeps pages from reading, until the returned function is called. */
+export function holdReads() {
+  let release = () => {}
+  held = new Promise((resolve) => (release = resolve))
+  return release
+}
+
 /** @param {string} operation */
 export const mayOnCluster = (operation) => Boolean(caller.info?.may.cluster.includes(operation))
 

@@ -30,17 +30,21 @@ function bytesOf({ data, encoding }) {
 }
 
 /**
- * One line, for a table.
+ * One line, for a table. A mark follows if some of the field is left out.
  * @param {Maybe<Field>} field
  * @param {string} whenNull
+ * @param {number} [characters] the most that are shown
+ * @returns {Child}
  */
-export function preview(field, whenNull) {
+export function preview(field, whenNull, characters = PREVIEW_CHARACTERS) {
   if (field === null) return muted(whenNull)
-  if (field.decoded) return printable(field.decoded.data.slice(0, PREVIEW_CHARACTERS))
+  const { data, truncated } = field.decoded ?? field
+  const start = data.slice(0, characters)
+  const mark = (truncated || start.length < data.length) && muted('…')
+  if (field.decoded) return [printable(start), mark]
   if (field.bytes === 0) return muted('empty')
-  const start = field.data.slice(0, PREVIEW_CHARACTERS)
-  if (field.encoding === 'utf8' && !field.decode_error) return printable(start)
-  return [field.decode_error ? tag('not decoded', 'warn') : tag('binary'), ' ', [...bytesOf({ ...field, data: start })].map(hex).join(' ')]
+  if (field.encoding === 'utf8' && !field.decode_error) return [printable(start), mark]
+  return [field.decode_error ? tag('not decoded', 'warn') : tag('binary'), ' ', [...bytesOf({ ...field, data: start })].map(hex).join(' '), mark]
 }
 
 /**

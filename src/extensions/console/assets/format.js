@@ -28,16 +28,45 @@ export function bytes(value) {
   return `${Number(scaled.toFixed(power > 0 && scaled < 100 ? 1 : 0))} ${units[power]}`
 }
 
-/** @param {Maybe<number>} ms */
-export function duration(ms) {
-  if (ms === null) return UNKNOWN
-  const seconds = Math.max(0, Math.floor(ms / 1000))
-  if (seconds < 60) return `${seconds} s`
-  if (seconds < 3600) return `${Math.floor(seconds / 60)} min`
-  const [large, small, size, part] = seconds < 86400 ? ['h', 'min', 3600, 60] : ['d', 'h', 86400, 3600]
-  const rest = Math.floor((seconds % size) / part)
-  return `${count(Math.floor(seconds / size))} ${large}${rest ? ` ${rest} ${small}` : ''}`
+/**
+ * A size that was configured. One that no unit gives exactly is marked as rounded.
+ * @param {number} value
+ */
+export function exactBytes(value) {
+  const binary = ['KiB', 'MiB', 'GiB', 'TiB'].map((unit, index) => ({ unit, size: 1024 ** (index + 1) }))
+  const decimal = ['kB', 'MB', 'GB', 'TB'].map((unit, index) => ({ unit, size: 1000 ** (index + 1) }))
+  const exact = [...binary, ...decimal].sort((a, b) => b.size - a.size)
+    .find(({ unit, size }) => value >= size && value < 1000 * size && (unit.includes('i') ? value : value * 100) % size === 0)
+  if (exact) return `${value / exact.size} ${exact.unit}`
+  return value < 1000 ? `${value} B` : `about ${bytes(value)}`
 }
+
+/** @type {[string, number][]} */
+const TIME_UNITS = [['d', 86400000], ['h', 3600000], ['min', 60000], ['s', 1000], ['ms', 1]]
+
+/**
+ * The amount of each unit in a time, from the largest that it has.
+ * @param {number} ms
+ */
+function timeParts(ms) {
+  const parts = TIME_UNITS.map(([unit, size], index) => ({ unit, amount: Math.floor((index === 0 ? ms : ms % TIME_UNITS[index - 1][1]) / size) }))
+  return parts.slice(parts.findIndex((part) => part.amount > 0))
+}
+
+/** @param {{ unit: string, amount: number }[]} parts */
+const timeText = (parts) => parts.filter((part) => part.amount > 0).map((part) => `${count(part.amount)} ${part.unit}`).join(' ') || '0 s'
+
+/**
+ * A time that was measured, in its two largest units.
+ * @param {Maybe<number>} ms
+ */
+export const duration = (ms) => (ms === null ? UNKNOWN : timeText(timeParts(ms < 1000 ? Math.max(0, ms) : ms - (ms % 1000)).slice(0, 2)))
+
+/**
+ * A time that was configured, with nothing left out.
+ * @param {number} ms
+ */
+export const exactDuration = (ms) => timeText(timeParts(ms))
 
 /** @param {Maybe<number>} ms */
 export const ago = (ms) => (ms === null ? UNKNOWN : Date.now() - ms < 2000 ? 'just now' : `${duration(Date.now() - ms)} ago`)

@@ -1,11 +1,11 @@
 // Users, ACLs and quotas.
 
 /** @import { Acl, Page, Paged, Quota, User, View } from '../types' */
-import { addAcls, deleteUser, removeAcl, resourceOf, setPassword } from '../actions/access.js'
+import { addAcls, deleteUser, missingForQuotas, quotaButton, removeAcl, removeQuota, resourceOf, setPassword } from '../actions/access.js'
 import { caller, mayOnCluster, option } from '../caller.js'
 import { actionButton } from '../dialog.js'
 import { h, update } from '../dom.js'
-import { bytes, count, sentence, withQuery } from '../format.js'
+import { count, exactBytes, sentence, withQuery } from '../format.js'
 import { card, empty, muted, name, notice, pagedTable, passed, searchBox, tag } from '../widgets.js'
 
 const missing = () => (mayOnCluster('Alter') ? null : 'Alter on the cluster')
@@ -22,7 +22,7 @@ export function usersPage(view) {
     actions: async () => actionButton(view, 'Create user', missing(), () => setPassword(null)),
     body: card(null, searchBox(view, 'Search users'), list),
     async load() {
-      /** @type {{ users: Paged<User> }} */
+      /** @type {{ users: Paged<User & { inherited_acls: number }> }} */
       const { users } = await view.get('users', passed(view, 'search', 'skip'))
       update(list, pagedTable(view, users, [
         { title: 'User', cell: (user) => h('span', { class: 'inline' }, h('strong', {}, name(user.name)),
@@ -30,7 +30,10 @@ export function usersPage(view) {
         { title: 'Mechanisms', class: 'minor', cell: (user) => muted(user.mechanisms.join(', ')) },
         { title: 'Groups', class: 'minor wrap', cell: (user) => h('span', { class: 'inline' },
           user.groups.map((group) => h('a', { href: withQuery('#/acls', { principal: `Group:${group}` }) }, name(group)))) },
-        { title: 'ACLs', class: 'number', cell: (user) => h('a', { href: withQuery('#/acls', { principal: `User:${user.name}` }) }, count(user.acls)) },
+        { title: 'ACLs', class: 'number', cell: (user) => [
+          h('a', { href: withQuery('#/acls', { principal: `User:${user.name}` }) }, count(user.acls + user.inherited_acls)),
+          user.inherited_acls > 0 && h('small', {}, `${count(user.inherited_acls)} inherited`),
+        ] },
         { title: '', class: 'buttons', cell: (user) => [
           actionButton(view, 'Set password', missing(), () => setPassword(user.name)),
           actionButton(view, 'Delete', missing(), () => deleteUser(user)),
@@ -47,16 +50,18 @@ export function usersPage(view) {
 export function aclsPage(view) {
   const [warning, list] = [h('div'), h('div', { class: 'stacked' })]
   const principal = view.query.get('principal')
-  const only = principal && [muted('Only ', name(principal)), h('a', { href: '#/acls' }, 'Show all')]
+  const inherited = Boolean(principal?.startsWith('User:'))
+  const only = principal && [muted(inherited ? 'All that apply to ' : 'Only ', name(principal)), h('a', { href: '#/acls' }, 'Show all')]
   return {
     title: 'ACLs',
-    command: () => [['acl', 'list'], [], principal?.startsWith('Group:') ? option('--user-group', principal) : option('--user', principal)],
+    command: () => [['acl', 'list'], [], principal?.startsWith('Group:') ? option('--user-group', principal) : [...option('--user', principal), ...(inherited ? ['--inherited'] : [])]],
     actions: async () => actionButton(view, 'Add ACLs', missing(), () => addAcls(principal)),
     body: [warning, card(null, [searchBox(view, 'Search users and resources'), only], list)],
     async load() {
-      /** @type {{ acls: Paged<Acl>, enforced: boolean, ignores_groups: boolean }} */
-      const { acls, enforced, ignores_groups: ignoresGroups } = await view.get('acls', passed(view, 'search', 'principal', 'skip'))
+      /** @type {{ acls: Paged<Acl>, enforced: boolean, super_user: boolean, ignores_groups: boolean }} */
+      const { acls, enforced, super_user: isSuperUser, ignores_groups: ignoresGroups } = await view.get('acls', { ...passed(view, 'search', 'principal', 'skip'), inherited })
       update(warning, !enforced && notice('warn', h('strong', {}, 'This cluster has no authorizer. '), 'Every client may do everything; a secure cluster has one.'),
+        isSuperUser && notice('info', h('strong', {}, 'This is a super user. '), 'It may do everything, whatever the ACLs say.'),
         ignoresGroups && notice('warn', h('strong', {}, 'ACLs for groups match nobody. '), 'To apply them, run ', h('code', {}, 'purlin cluster config set purlin.acl.groups.enable=true')))
       update(list, pagedTable(view, acls, [
         { title: 'Principal', cell: (acl) => [h('strong', {}, name(acl.principal)), acl.host !== '*' && h('small', {}, 'from ', name(acl.host))] },
@@ -73,8 +78,9 @@ const HOLDERS = { user: 'user', 'client-id': 'client id', ip: 'address' }
 
 /** @param {Quota} quota */
 function rate({ quota, value }) {
-  if (quota.endsWith('byte_rate')) return `${bytes(value)}/s`
-  return quota === 'request_percentage' ? `${value}% of a thread` : `${value.toLocaleString('en-US')}/s`
+  if (quota.endsWith('byte_rate')) return `${exactBytes(value)}/s`
+  const number = value.toLocaleString('en-US', { maximumSignificantDigits: 15 })
+  return quota === 'request_percentage' ? `${number}% of a thread` : `${number}/s`
 }
 
 /**
@@ -86,6 +92,7 @@ export function quotasPage(view) {
   return {
     title: 'Quotas',
     command: () => [['quota', 'list']],
+    actions: async () => quotaButton(view, {}),
     body: card(null, searchBox(view, 'Search quotas'), list),
     async load() {
       /** @type {{ quotas: Paged<Quota> }} */
@@ -95,6 +102,7 @@ export function quotasPage(view) {
           h('div', {}, holder === null ? muted(`Each ${HOLDERS[kind]} without its own`) : [muted(`${sentence(HOLDERS[kind])} `), h('strong', {}, name(holder))])) },
         { title: 'Quota', class: 'wrap', cell: (one) => h('span', { class: 'mono' }, one.quota) },
         { title: 'Limit on each node', class: 'number', cell: rate },
+        { title: '', class: 'buttons', cell: (one) => actionButton(view, 'Remove', missingForQuotas(), () => removeQuota(one)) },
       ], empty('No quotas', ['Set one with ', h('code', {}, 'purlin quota set --user NAME producer_byte_rate=10M')])))
     },
   }
