@@ -6,13 +6,16 @@
 //! it.
 
 mod access;
+pub mod acl_review;
 pub mod assessment;
+pub mod configs;
 mod controller;
 mod deletions;
 mod errors;
 mod features;
 mod groups;
 pub mod health;
+pub mod inspect;
 mod nodes;
 mod operations;
 pub mod positions;
@@ -28,6 +31,7 @@ pub use deletions::Deletions;
 pub use features::Features;
 pub use groups::{GroupInfo, GroupListing, GroupMember};
 pub use health::HealthCheck;
+pub use inspect::Inspector;
 pub use nodes::Nodes;
 pub use operations::Operations;
 pub use replicas::{Move, Moving, PartitionState, QuorumInfo, QuorumMember, ReplicaUsage};
@@ -39,7 +43,7 @@ pub use verify::Audits;
 use super::cluster::{Cluster, Snapshot, TopicInfo};
 use super::consumer::offsets::resolve;
 use super::consumer::{Isolation, Lookup, OffsetQuery, StartAt, list_offsets};
-use super::{Address, Error, requests};
+use super::{Address, Error};
 use controller::is_not_controller;
 use errors::{check, omitted_error};
 use purlin_base::ordered::{CollectTree as _, SortDyn as _, Tree as _};
@@ -257,30 +261,8 @@ impl Admin {
         resource: ConfigResource,
         documentation: bool,
     ) -> Result<Vec<ConfigEntry>, Error> {
-        let ConfigResource { resource_type, name, broker, label } = resource;
-        let mut request = requests::describe_configs(resource_type, &[&name], None);
-        request.include_documentation = documentation;
-        let response = match broker {
-            // A broker describes only its own configs, so the request must go to that broker.
-            Some(node) => self.cluster.broker(node).await?.call(&request).await?,
-            _ => self.cluster.ask_any(&request).await?,
-        };
-        let what = format!("the settings of {label}");
-        let Some(result) = response.results.first() else { return Err(omitted_error(what)) };
-        check(what, result.error_code, result.error_message.as_deref())?;
-        let mut entries: Vec<ConfigEntry> = result
-            .configs
-            .iter()
-            .map(|config| ConfigEntry {
-                name: config.name.to_string(),
-                value: config.value.as_ref().map(ToString::to_string),
-                source: source_name(config.config_source),
-                read_only: config.read_only,
-                documentation: config.documentation.as_ref().map(ToString::to_string),
-            })
-            .collect();
-        entries.sort_dyn_by(|a, b| a.name.cmp(&b.name));
-        Ok(entries)
+        let configs = self.configs().read(resource, documentation, false).await?;
+        Ok(configs.into_iter().map(|config| config.entry).collect())
     }
 
     /// Changes settings of a topic or broker, all or none.
@@ -485,6 +467,11 @@ impl Admin {
     /// Assesses the cluster's health.
     pub fn health(&self) -> HealthCheck<'_> {
         HealthCheck::new(self)
+    }
+
+    /// Asks every node about its load, its clients, its slow requests and the cluster's events.
+    pub fn inspect(&self) -> Inspector<'_> {
+        Inspector::new(self)
     }
 
     /// Describes and moves replicas and leaders, in more detail than the client's API does.

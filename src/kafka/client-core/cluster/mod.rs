@@ -74,6 +74,9 @@ pub enum Purpose {
     /// Requests for a broker's health report. They must not wait behind other requests, because a
     /// broker whose report is late counts as unreachable.
     Report,
+    /// Queries about a broker's load. Their replies can be large, and a late one closes the
+    /// connection.
+    Inspect,
 }
 
 /// The client's metadata and connections for one cluster. Hold it in an `Arc`; producer, consumer
@@ -200,6 +203,11 @@ impl Cluster {
         let info = self.topic(topic)?;
         let partition = info.partition(partition)?;
         Some((partition.leader?, partition.leader_epoch))
+    }
+
+    /// The address of a broker, if it is in the metadata.
+    pub(crate) fn broker_address(&self, node: NodeId) -> Option<Address> {
+        self.lock().snapshot.brokers.get(&node).map(|broker| broker.address.clone())
     }
 
     /// Records a new leader from a broker's response (KIP-951). Returns whether the client can go

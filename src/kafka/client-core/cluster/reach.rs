@@ -85,7 +85,7 @@ impl Cluster {
 
     /// Makes the next request that any broker can serve prefer another broker than the one at
     /// `address`.
-    pub(super) fn avoid(&self, address: &Address) {
+    pub(crate) fn avoid(&self, address: &Address) {
         let mut state = self.lock();
         if state.any.as_ref().is_some_and(|any| any.address() == address) {
             state.any = None;
