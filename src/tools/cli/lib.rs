@@ -10,6 +10,7 @@
 //! This crate decides nothing that another command, test or client would have to repeat.
 
 mod acl;
+mod client;
 mod cluster;
 mod completion;
 mod config;
@@ -19,6 +20,7 @@ mod dev;
 #[cfg(test)]
 mod documented;
 mod group;
+mod inspect;
 mod layout;
 pub mod limits;
 mod logging;
@@ -32,6 +34,7 @@ mod quorum;
 mod quota;
 mod schema;
 mod selection;
+mod top;
 mod topic;
 mod torture;
 mod txn;
@@ -55,6 +58,7 @@ use std::process::ExitCode;
                   Make a topic:   purlin topic create logs\n\
                   Write and read: purlin produce logs < app.log; purlin consume logs --from-beginning\n\
                   Check health:   purlin cluster health\n\
+                  See the load:   purlin top\n\
                   Take a backup:  purlin cluster backup ./backup\n\
                   Restore it:     purlin cluster restore ./backup\n\
                   End an upgrade: purlin cluster upgrade finalize\n\n\
@@ -114,10 +118,15 @@ enum Command {
     /// Set, list and remove quotas
     #[command(subcommand)]
     Quota(quota::QuotaCommand),
+    /// Show which topics, partitions, clients and groups load the cluster
+    Top(Box<top::TopArgs>),
+    /// List the clients of the cluster
+    #[command(subcommand)]
+    Client(client::ClientCommand),
     /// Inspect, verify and repair the files of a data directory
     #[command(subcommand)]
     Log(log::LogCommand),
-    /// Check health, back up, restore, upgrade, rebalance and configure a cluster
+    /// Check, back up, restore, upgrade, rebalance and configure a cluster, and show its events
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
     /// Copy another cluster at the same offsets, to migrate or to keep a standby
@@ -178,6 +187,8 @@ fn dispatch(parsed: Purlin) -> Result<u8, failure::Failure> {
         Command::User(command) => user::run(command),
         Command::Acl(command) => acl::run(command),
         Command::Quota(command) => quota::run(command),
+        Command::Top(args) => top::run(&args),
+        Command::Client(command) => client::run(command),
         Command::Log(command) => log::run(command),
         Command::Cluster(command) => cluster::run(command),
         Command::Bench(args) => bench::run(&args),

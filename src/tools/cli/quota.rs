@@ -29,8 +29,8 @@ pub(super) enum QuotaCommand {
 /// The holder of a quota.
 #[derive(Debug, clap::Args)]
 struct EntityFlags {
-    /// This user
-    #[arg(short = 'u', long, value_name = "NAME", value_parser = user_name)]
+    /// This user; ANONYMOUS stands for clients without a login
+    #[arg(short = 'u', long, value_name = "NAME", value_parser = quota_user)]
     user: Option<String>,
     /// Each user without a quota of its own
     #[arg(long, conflicts_with = "user")]
@@ -38,8 +38,11 @@ struct EntityFlags {
     /// Clients with this client.id
     #[arg(long, value_name = "ID")]
     client_id: Option<String>,
+    /// As --client-id, with the escapes \n, \0, \xNN and \\ for what a shell cannot pass
+    #[arg(long, value_name = "ID", conflicts_with = "client_id", value_parser = unescaped)]
+    escaped_client_id: Option<String>,
     /// Each client id without a quota of its own
-    #[arg(long, conflicts_with = "client_id")]
+    #[arg(long, conflicts_with_all = ["client_id", "escaped_client_id"])]
     default_client_id: bool,
     /// Connections from this address
     #[arg(long, value_name = "ADDRESS")]
@@ -90,6 +93,16 @@ pub(super) struct ListArgs {
     cluster: ClusterArgs,
 }
 
+/// Parses the name of a quota's user. No user can be created as `ANONYMOUS`, but it can have a quota.
+fn quota_user(text: &str) -> Result<String, String> {
+    if text == "ANONYMOUS" { Ok(text.to_owned()) } else { user_name(text) }
+}
+
+fn unescaped(text: &str) -> Result<String, String> {
+    let bytes = purlin_terminal::text::unescape(text)?;
+    String::from_utf8(bytes).map_err(|_| "a client id must be UTF-8".to_owned())
+}
+
 /// Parses a quota's name, in which `-` and `.` may stand for `_`.
 fn key(text: &str) -> Result<QuotaKind, String> {
     QuotaKind::from_key(&text.replace(['-', '.'], "_"))
@@ -99,26 +112,23 @@ fn key(text: &str) -> Result<QuotaKind, String> {
 fn assignment(text: &str) -> Result<(QuotaKind, Rate), String> {
     let (name, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
     let kind = key(name)?;
-    let number = if matches!(kind, QuotaKind::Produce | QuotaKind::Fetch) {
-        let bytes = purlin_settings::config::units::bytes(value).map(|bytes| bytes as f64);
-        bytes.map_err(|_| "expected bytes per second, such as 500K or 10MiB")?
-    } else {
-        value.parse().map_err(|_| "expected a number")?
-    };
-    Ok((kind, kind.rate(number)?))
+    Ok((kind, purlin_settings::config::units::quota_rate(kind, value)?))
 }
 
 impl EntityFlags {
     /// Each entity type that the flags select, with its name, or `None` for the default entity.
     fn parts(&self) -> impl Iterator<Item = (&str, Option<&str>)> {
         let flags = [
-            (&self.user, self.default_user),
-            (&self.client_id, self.default_client_id),
-            (&self.ip, self.default_ip),
+            (self.user.as_deref(), self.default_user),
+            (
+                self.client_id.as_deref().or(self.escaped_client_id.as_deref()),
+                self.default_client_id,
+            ),
+            (self.ip.as_deref(), self.default_ip),
         ];
         let given = EntityType::ALL.into_iter().zip(flags);
         let given = given.filter(|(_, (name, is_default))| name.is_some() || *is_default);
-        given.map(|(kind, (name, _))| (kind.key(), name.as_deref()))
+        given.map(|(kind, (name, _))| (kind.key(), name))
     }
 
     fn entity(&self) -> Result<Entity, Failure> {

@@ -3,12 +3,16 @@
 pub(super) mod backup;
 mod bucket;
 mod config;
+mod events;
 mod health;
 mod rebalance;
 mod restore;
+mod slow;
 mod upgrade;
 mod verify;
 mod watch;
+
+pub(super) use watch::interval;
 
 use super::node::{NodeRow, node_rows};
 use purlin_terminal::connect::{ClusterArgs, block_on};
@@ -25,6 +29,17 @@ pub(super) enum ClusterCommand {
     Describe(ClusterArgs),
     /// Check the cluster's health; exits with 1 and lists what is degraded if it is not healthy
     Health(health::HealthArgs),
+    /// List the slowest recent requests, with the time in each stage and what they waited for
+    #[command(after_help = "Examples:\n  \
+        purlin cluster slow\n  \
+        purlin cluster slow --last 1h --topic orders")]
+    Slow(slow::SlowArgs),
+    /// List what changed in the cluster, when, and who or which rule changed it
+    #[command(after_help = "Examples:\n  \
+        purlin cluster events --last 2h\n  \
+        purlin cluster events --topic orders --kind config_changed\n  \
+        purlin cluster events --follow -o jsonl")]
+    Events(events::EventsArgs),
     /// Compare the replicas of each partition, and replace one that differs from the majority
     Verify(verify::VerifyArgs),
     /// Show and change broker settings while the cluster runs
@@ -62,6 +77,8 @@ pub(super) fn run(command: ClusterCommand) -> Result<(), Failure> {
     match command {
         ClusterCommand::Describe(args) => block_on(describe(args)),
         ClusterCommand::Health(args) => block_on(health::run(args)),
+        ClusterCommand::Slow(args) => block_on(slow::run(args)),
+        ClusterCommand::Events(args) => block_on(events::run(args)),
         ClusterCommand::Verify(args) => block_on(verify::run(args)),
         ClusterCommand::Config(command) => block_on(config::run(command)),
         ClusterCommand::Backup(args) => block_on(noting_bucket_waits(backup::run(args))),

@@ -68,7 +68,7 @@ async fn check(args: &HealthArgs, cached: &mut Option<Arc<Cluster>>) -> Result<H
 }
 
 /// Parses `--interval`.
-pub(super) fn interval(text: &str) -> Result<Duration, &'static str> {
+pub(crate) fn interval(text: &str) -> Result<Duration, &'static str> {
     let seconds = purlin_terminal::units::fractional_seconds(text).ok();
     let seconds = seconds.filter(|seconds| (0.1..=86_400.0).contains(seconds));
     seconds.map(Duration::from_secs_f64).ok_or("write seconds, from 0.1 to 86400")
