@@ -377,7 +377,9 @@ fn an_operator_lists_describes_and_aborts_a_transaction() {
         assert_eq!(json_of(at, "txn list --state ongoing --older-than 3600"), json!([]));
         assert_eq!(json_of(at, "txn list --hanging"), json!([]));
         let described = json_of(at, "txn describe billing");
-        let partitions = PARTITIONS.map(|number| json!({"topic": "billing", "partition": number}));
+        let partitions = PARTITIONS.map(|number| {
+            json!({"topic": "billing", "partition": number, "first_offset": 0, "held_offsets": 1})
+        });
         assert_eq!(described["partitions"], json!(partitions));
         assert_eq!(described["timeout_ms"], 600_000);
         assert_ends(&run("txn describe biling"), 1, "did you mean 'billing'?");

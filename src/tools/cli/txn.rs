@@ -9,6 +9,7 @@ use purlin_base::types::text::shell_word;
 use purlin_base::types::{Offset, TimestampMs};
 use purlin_client_core::Admin;
 use purlin_client_core::admin::{TransactionFilter, TransactionInfo};
+use purlin_client_core::holds::Description;
 use purlin_records::spelling::did_you_mean;
 use purlin_terminal::connect::{ClusterArgs, block_on};
 use purlin_terminal::failure::Failure;
@@ -163,44 +164,9 @@ fn age_ms(time: TimestampMs) -> i64 {
     SystemClock.now().0.saturating_sub(time.0).max(0)
 }
 
-/// The output of `txn describe`.
-#[derive(Serialize)]
-struct Description {
-    transactional_id: String,
-    state: String,
-    producer_id: i64,
-    producer_epoch: i16,
-    coordinator: i32,
-    timeout_ms: i32,
-    /// When the latest transaction began, in milliseconds since 1970.
-    started_ms: Option<i64>,
-    /// How long the current transaction has been open, or `None` if none is open.
-    open_ms: Option<i64>,
-    partitions: Vec<PartitionRow>,
-}
-
-#[derive(Serialize)]
-struct PartitionRow {
-    topic: String,
-    partition: i32,
-}
-
 async fn describe(args: DescribeArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin().await?;
-    let info = find(&admin, &args.id).await?;
-    let is_open = !info.partitions.is_empty();
-    let row = |(topic, partition)| PartitionRow { topic, partition };
-    let description = Description {
-        transactional_id: info.transactional_id,
-        state: info.state,
-        producer_id: info.producer_id.0,
-        producer_epoch: info.producer_epoch.0,
-        coordinator: info.coordinator.0,
-        timeout_ms: info.timeout_ms,
-        started_ms: info.started.map(|time| time.0),
-        open_ms: info.started.filter(|_| is_open).map(age_ms),
-        partitions: info.partitions.into_iter().map(row).collect(),
-    };
+    let description = Description::of(find(&admin, &args.id).await?, admin.holds()).await;
     args.cluster.output.one(&description, |description| {
         let columns = [
             "transactional_id",
@@ -212,9 +178,10 @@ async fn describe(args: DescribeArgs) -> Result<(), Failure> {
             "open_ms",
         ];
         let mut text = table(&columns, &[description])?;
-        if is_open {
+        if !description.partitions.is_empty() {
+            let columns = ["topic", "partition", "first_offset", "held_offsets"];
             text.push('\n');
-            text.push_str(&table(&["topic", "partition"], &description.partitions)?);
+            text.push_str(&table(&columns, &description.partitions)?);
         }
         Ok(text)
     })

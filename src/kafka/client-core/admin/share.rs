@@ -7,6 +7,7 @@ use super::errors::{check, omitted_error};
 use super::groups::host;
 use super::{Admin, GroupInfo, GroupListing, GroupMember, TopicPartition};
 use crate::coordinator::Coordinator;
+use crate::redrive::{self, Counter, Waiting};
 use crate::{Cluster, Error};
 use purlin_admin_api::tags::KEEPS_FINISHED_TAG;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _, Tree as _};
@@ -28,6 +29,7 @@ use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{Offset, PartitionIndex};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The type of a share group, in listings and descriptions.
 pub const SHARE: &str = "share";
@@ -37,6 +39,9 @@ pub const SHARE: &str = "share";
 /// request replace the ranges of the first. It never gets a second request, because it refuses a
 /// first one that has this many ranges.
 const RANGES_PER_REQUEST_MAX: usize = 100_000;
+
+/// How long a command may spend on counting one group's dead letters.
+const COUNT_WAIT: Duration = Duration::from_secs(5);
 
 /// A share group's start offset and lag in one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -206,6 +211,17 @@ impl<'a> ShareState<'a> {
             }
         }
         Ok(offsets)
+    }
+
+    /// How many of a share group's dead letters wait for a redrive, or why that is unknown.
+    pub async fn dead_letters(self, group: &str) -> Waiting {
+        match redrive::configured_topic(&Admin::new(self.cluster.clone()), group).await {
+            Ok(Some(topic)) => {
+                Counter::default().count(self.cluster, group, topic, COUNT_WAIT).await
+            }
+            Ok(None) => Waiting::default(),
+            Err(error) => Waiting::unknown(None, error),
+        }
     }
 
     /// Sets the start offset and the finished ranges in one partition. Each range is its first and

@@ -403,6 +403,6 @@ pub(super) fn tracks(state: &TransactionState, hold: &Hold) -> bool {
 }
 
 /// The time since a timestamp of a response, in which a negative value means none.
-fn age_ms(timestamp: i64) -> Option<u64> {
+pub(super) fn age_ms(timestamp: i64) -> Option<u64> {
     (timestamp >= 0).then(|| SystemClock.now().0.saturating_sub(timestamp).max(0).unsigned_abs())
 }

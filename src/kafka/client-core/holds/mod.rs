@@ -3,10 +3,12 @@
 //!
 //! The commands and the web console both show holds as this module finds and words them.
 
+mod description;
 mod finder;
 #[cfg(test)]
 mod tests;
 
+pub use description::{Description, PartitionRow};
 pub use finder::{Finder, Rights};
 
 use crate::partition::TopicPartition;
@@ -166,14 +168,21 @@ impl Serialize for Hold {
 pub struct Holds {
     /// The holds, ordered by topic, partition and first offset.
     pub found: Vec<Hold>,
-    /// The partitions that could not be checked, because no leader responded.
+    /// The partitions that could not be checked, because no leader responded, in order.
     pub unchecked: Vec<TopicPartition>,
 }
 
 impl Holds {
     /// The hold at which `read_committed` readers of a partition stop.
     pub fn first_in(&self, topic: &str, partition: i32) -> Option<&Hold> {
-        self.found.iter().find(|hold| hold.partition == partition && hold.topic == topic)
+        self.of_partition(topic, partition).first()
+    }
+
+    fn of_partition(&self, topic: &str, partition: i32) -> &[Hold] {
+        let order = |hold: &Hold| (hold.topic.as_str(), hold.partition).cmp(&(topic, partition));
+        let start = self.found.partition_point(|hold| order(hold).is_lt());
+        let end = self.found.partition_point(|hold| order(hold).is_le());
+        &self.found[start..end]
     }
 
     /// The holds that are worth a warning.

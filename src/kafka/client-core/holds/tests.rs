@@ -62,6 +62,19 @@ fn only_a_hanging_transaction_is_offered_an_abort() {
 }
 
 #[test]
+fn readers_stop_at_the_earliest_hold_of_their_own_partition() {
+    let at = |partition, offset| Hold {
+        partition,
+        first_offset: Offset(offset),
+        ..hold(Owner::Hanging)
+    };
+    let holds = Holds { found: vec![at(0, 9), at(2, 4), at(2, 7)], unchecked: Vec::new() };
+    let first = |topic, partition| Some(holds.first_in(topic, partition)?.first_offset.0);
+    assert_eq!([0, 1, 2, 3].map(|index| first("orders", index)), [Some(9), None, Some(4), None]);
+    assert_eq!(first("returns", 0), None);
+}
+
+#[test]
 fn a_coordinator_tracks_a_hold_only_with_its_producer_and_partition() {
     let state = |producer, topic: &str, partition| TransactionState {
         producer_id: ProducerId(producer),

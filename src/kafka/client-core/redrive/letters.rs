@@ -7,7 +7,7 @@ use crate::partition::TopicPartition;
 use crate::{Consumer, Error};
 use purlin_admin_api::redrive::Done;
 use purlin_base::protocol::records::Compression;
-use purlin_base::types::Offset;
+use purlin_base::types::{Offset, TopicId};
 use std::collections::VecDeque;
 use std::ops::Range;
 
@@ -56,6 +56,20 @@ impl Letter {
         })
     }
 
+    /// Whether the letter came from the topic with this id, or does not say.
+    pub(super) fn has_source_id(&self, id: TopicId) -> bool {
+        self.source_id.as_ref().is_none_or(|source_id| *source_id == id.to_string())
+    }
+
+    /// Frees the letter's copy and cause, for a caller that keeps many letters only to find their
+    /// jobs.
+    pub fn forget_contents(&mut self) {
+        self.record.key = None;
+        self.record.value = None;
+        self.record.headers = Vec::new();
+        self.cause = None;
+    }
+
     /// Whether the letter has a copy of the source record, and not only its position.
     pub fn has_copy(&self) -> bool {
         self.record.key.is_some() || self.record.value.is_some() || !self.record.headers.is_empty()
@@ -84,27 +98,41 @@ impl Pending {
         group: &str,
         done: &mut Done,
     ) -> Result<Option<Letter>, Error> {
-        while self.read.is_empty()
-            && let Some(batch) = self.consumer.next().await?
-        {
-            let (topic, partition) = batch.place();
-            let reached = batch.header.next_offset();
-            let compression = batch.header.compression().unwrap_or(Compression::None);
-            for record in batch {
-                let record = record?;
-                if done.next_not_done(record.offset) == record.offset {
-                    self.read.extend(Letter::of(group, (record, compression)));
-                }
-            }
-            let next = done.next_not_done(reached).min(self.offsets.end);
-            if next.since(reached) > READ_THROUGH_MAX {
-                self.consumer.seek(&topic, partition, next);
-            }
-        }
+        while self.read.is_empty() && self.read_batch(group, done).await?.is_some() {}
         let letter = self.read.pop_front();
         let reached = letter.as_ref().map_or(self.offsets.end, |letter| letter.record.offset);
         done.add(self.offsets.start..reached);
         self.offsets.start = reached.next();
         Ok(letter)
+    }
+
+    /// Passes the next batch. Returns the number of its letters, and the offset after it, which is
+    /// the partition's end once no batch is left.
+    pub(super) async fn count_batch(
+        &mut self,
+        group: &str,
+        done: &Done,
+    ) -> Result<(u64, Offset), Error> {
+        let reached = self.read_batch(group, done).await?.unwrap_or(self.offsets.end);
+        Ok((self.read.drain(..).count() as u64, reached))
+    }
+
+    /// Adds the next batch's pending letters to `read`, and returns the offset after that batch.
+    async fn read_batch(&mut self, group: &str, done: &Done) -> Result<Option<Offset>, Error> {
+        let Some(batch) = self.consumer.next().await? else { return Ok(None) };
+        let (topic, partition) = batch.place();
+        let reached = batch.header.next_offset();
+        let compression = batch.header.compression().unwrap_or(Compression::None);
+        for record in batch {
+            let record = record?;
+            if done.next_not_done(record.offset) == record.offset {
+                self.read.extend(Letter::of(group, (record, compression)));
+            }
+        }
+        let next = done.next_not_done(reached).min(self.offsets.end);
+        if next.since(reached) > READ_THROUGH_MAX {
+            self.consumer.seek(&topic, partition, next);
+        }
+        Ok(Some(reached))
     }
 }

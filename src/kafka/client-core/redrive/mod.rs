@@ -9,12 +9,14 @@
 //! those of an aborted transaction.
 
 mod batch;
+mod count;
 mod ledger;
 mod letters;
 mod log;
 mod run;
 mod source;
 
+pub use count::{Counter, Waiting};
 pub use letters::Letter;
 
 use crate::consumer::Isolation;
@@ -23,17 +25,33 @@ use crate::{Admin, Cluster, Error, TransactionError};
 use ledger::Ledger;
 use letters::Pending;
 use log::Log;
+use purlin_admin_api::queues::REDRIVE_PREFIX;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::Offset;
+use source::Sources;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// The group config that names the dead-letter topic.
 pub const TOPIC_CONFIG: &str = "errors.deadletterqueue.topic.name";
 
 /// The name prefix of the consumer group whose offset metadata holds a group's intents.
 pub const RUNNING_PREFIX: &str = "purlin-redriving-";
+
+/// Whether `group` is one of the two in which redrives keep their progress. Lists of groups leave
+/// these out unless the user asks for them, because no application consumes through them.
+pub fn is_own_group(group: &str) -> bool {
+    group.starts_with(REDRIVE_PREFIX) || group.starts_with(RUNNING_PREFIX)
+}
+
+/// The dead-letter topic that a group's configs name.
+pub async fn configured_topic(admin: &Admin, group: &str) -> Result<Option<String>, Error> {
+    let configs = admin.describe_group_configs(group).await?;
+    let entry = configs.into_iter().find(|config| config.name == TOPIC_CONFIG);
+    let name = entry.and_then(|config| Some(config.value?.trim().to_owned()));
+    Ok(name.filter(|name| !name.is_empty()))
+}
 
 /// A partition of the dead-letter topic, and an offset in it.
 pub type Position = (i32, Offset);
@@ -136,14 +154,7 @@ impl DeadLetters {
     ) -> Result<Option<Self>, Error> {
         let admin = Admin::new(Arc::clone(&cluster));
         if topic.is_none() {
-            let entry = admin
-                .describe_group_configs(group)
-                .await?
-                .into_iter()
-                .find(|config| config.name == TOPIC_CONFIG);
-            topic = entry
-                .and_then(|config| Some(config.value?.trim().to_owned()))
-                .filter(|name| !name.is_empty());
+            topic = configured_topic(&admin, group).await?;
         }
         let Some(topic) = topic else { return Ok(None) };
         let partitions = cluster.require_topic(&topic).await?.partitions.len();
@@ -181,6 +192,24 @@ impl DeadLetters {
             }
         }
         Ok(())
+    }
+
+    /// Whether the jobs of these letters have been removed from their partition `source`, so that
+    /// their offsets now lead to other records or to none. An answer is `None` if it is not known
+    /// within `limit`. A restored topic is recognised only with `may_read_configs`.
+    pub async fn are_jobs_removed(
+        &self,
+        source: &TopicPartition,
+        letters: &[&Letter],
+        may_read_configs: bool,
+        limit: Duration,
+    ) -> Vec<Option<bool>> {
+        let sources = Sources::new(Arc::clone(&self.cluster), false);
+        let search = Box::pin(sources.are_removed(source, letters, may_read_configs));
+        match tokio::time::timeout(limit, search).await {
+            Ok(Ok(removed)) => removed,
+            _ => vec![None; letters.len()],
+        }
     }
 
     /// Sends the dead letters back. It stops at the topic's current end, because a record that

@@ -86,15 +86,47 @@ impl Sources {
         Ok(lineage.map_or_else(Vec::new, |lineage| Ancestor::parse_all(lineage)))
     }
 
+    /// Whether the job of each letter has been removed from `source`, by retention, a deletion of
+    /// records, or the deletion of the topic. Without `may_read_configs`, that is unknown for a
+    /// letter of a topic with another id, because this one may have been restored from it.
+    pub(super) async fn are_removed(
+        &self,
+        source: &TopicPartition,
+        letters: &[&Letter],
+        may_read_configs: bool,
+    ) -> Result<Vec<Option<bool>>, Error> {
+        let topic = match self.cluster.require_topic(&source.0).await {
+            Ok(topic) if topic.partition(source.1).is_some() => topic,
+            Ok(_) | Err(Error::UnknownTopic { .. }) => return Ok(vec![Some(true); letters.len()]),
+            Err(error) => return Err(error),
+        };
+        let offsets = Log::open(&self.cluster, source, Isolation::ReadUncommitted).await?.offsets();
+        let has_other_ids = letters.iter().any(|letter| !letter.has_source_id(topic.id));
+        let ancestors = match has_other_ids && may_read_configs {
+            true => Some(self.ancestors(&source.0).await?),
+            false => None,
+        };
+        let mut removed = Vec::new();
+        for letter in letters {
+            removed.push(if !offsets.contains(&letter.source_offset) {
+                Some(true)
+            } else if letter.has_source_id(topic.id) {
+                Some(false)
+            } else {
+                ancestors.as_ref().map(|all| !is_restored_from_letter_source(all, letter))
+            });
+        }
+        Ok(removed)
+    }
+
     /// The record to send to `target` for each letter.
     pub(super) async fn resolve(
         &mut self,
         target: &TopicPartition,
         letters: &[Letter],
     ) -> Result<Vec<Result<StoredRecord, SkipReason>>, Error> {
-        let id = self.cluster.require_topic(&target.0).await?.id.to_string();
-        let has_id =
-            |letter: &Letter| letter.source_id.as_ref().is_none_or(|source_id| *source_id == id);
+        let id = self.cluster.require_topic(&target.0).await?.id;
+        let has_id = |letter: &Letter| letter.has_source_id(id);
         // A letter with another topic id may still belong to this topic, because a topic gets a new
         // id when it is restored from a backup. If the topic's ancestors cannot be read, the run
         // fails, because going on would report intact records as missing.
