@@ -33,7 +33,7 @@ impl Setting {
                 return Err(format!(
                     "{name} has to be the same on every node, so it is not a setting of one: give it \
                      to topics (`purlin topic alter TOPIC --config {name}={value}`), or to all brokers \
-                     at once (`kafka-configs --entity-type brokers --entity-default`)"
+                     at once (`purlin cluster config set {name}={value}`)"
                 ));
             }
             Owner::Command(command) => {

@@ -255,7 +255,7 @@ async fn fence_topics(
     topics: Vec<TopicId>,
 ) -> Result<SourceTopicState> {
     if !source.admin.features().is_purlin().await? {
-        let cause = "it is not Purlin, so deny Write there with kafka-acls.sh";
+        let cause = "it is not Purlin, so deny Write there with `purlin acl add --deny`";
         return Ok(SourceTopicState::Unfenceable(cause.to_owned()));
     }
     let count = topics.len();

@@ -192,7 +192,7 @@ pub(super) async fn run(
         .collect();
     if !unfenced.is_empty() {
         text += &format!(
-            "the source may still accept writes, which are not copied; to refuse them:\n  kafka-acls.sh --bootstrap-server SOURCE --add --deny-principal 'User:*' --operation Write{unfenced}\n"
+            "the source may still accept writes, which are not copied; to refuse them:\n  purlin acl add -b SOURCE --deny --user '*' --operation Write{unfenced}\n"
         );
     }
     text += &show::accepted_gaps(&after);

@@ -111,7 +111,7 @@ fn s15_kafka_2_8_is_copied_and_old_formats_are_named() {
         says alice b acl list; [[ $said != *[Dd]eny* ]]; fails 'message format' m promote
         fails user:alice m promote --topic t; b user create alice --password-file password
         says 'log.message.timestamp.after.max.ms=9223372036854775807' m verify -t t; says 'after.max.ms +9223372036854775807' b topic describe t
-        says kafka-acls.sh m promote --topic t; is '0 1 2' values b; is 2 position b g
+        says "purlin acl add -b SOURCE --deny --user .\*. --operation Write --topic t" m promote --topic t; is '0 1 2' values b; is 2 position b g
         a cluster backup saved -t t; b cluster restore saved -t t --as offline; T=offline is '0 1 2' values b"#);
     run_shared(&kafka, &target, &["s02", "s16"]);
 }
