@@ -26,7 +26,7 @@ export async function shareGroups() {
     await shows('.stat', /Oldest record\d+ min/)
     await showsRow('share.delivery.count.limit', '7')
     await look('share-group')
-    await lookNarrow('share-group', '.stat', 'td:nth-child(8)')
+    await lookNarrow('share-group', '.stat', 'td:nth-child(7)')
     assert.match(await runShownCommand(), /jobs/)
 
     await click('Share groups', 'link')

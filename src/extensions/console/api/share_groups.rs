@@ -9,18 +9,25 @@
 //! key, and `expired` those that were deleted from the log before the group had finished them.
 
 use super::call::{Call, to_json};
+use super::dead_letters::{self, Count};
 use super::groups;
 use crate::error::Error;
 use crate::fan_out;
+use crate::session::Session;
+use futures::StreamExt as _;
 use futures::future::join_all;
 use purlin_admin_api::queues::{ClusterQueues, QueueFigures};
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use purlin_base::types::NodeId;
 use purlin_client_core::admin::GroupListing;
+use purlin_client_core::redrive::is_own_group;
 use purlin_security::access::{Operation, Resource};
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// How many groups of a list have their dead letters counted at a time.
+const COUNTS_MAX: usize = 8;
 
 /// The partitions of each group, in the topics that the caller may see.
 fn by_group<'a>(
@@ -53,12 +60,17 @@ fn oldest_age_ms(partitions: &[&QueueFigures]) -> Option<u64> {
 }
 
 /// A group's row. Its figures are null while no leader reports any.
-fn summary(group: &GroupListing, members: Option<usize>, partitions: &[&QueueFigures]) -> Value {
+fn summary(
+    group: &GroupListing,
+    members: Option<usize>,
+    partitions: &[&QueueFigures],
+    letters: &Count,
+) -> Value {
     let sum = |figure: fn(&QueueFigures) -> u64| {
         (!partitions.is_empty())
             .then(|| partitions.iter().map(|partition| figure(partition)).sum::<u64>())
     };
-    json!({
+    let mut row = json!({
         "id": group.group,
         "state": group.state,
         "coordinator": group.coordinator,
@@ -77,7 +89,27 @@ fn summary(group: &GroupListing, members: Option<usize>, partitions: &[&QueueFig
         "redeliveries": sum(|partition| partition.redeliveries),
         "dead_letters": sum(|partition| partition.dead_letters),
         "problem": partitions.iter().find_map(|partition| partition.problem.as_ref()),
-    })
+    });
+    if let (Value::Object(fields), Value::Object(added)) = (&mut row, json!(letters)) {
+        fields.extend(added);
+    }
+    row
+}
+
+/// Counts the dead letters of each group. The groups for which no time is left have no count.
+async fn count_letters(call: &Call<'_>, session: &Session, groups: &[GroupListing]) -> Vec<Count> {
+    let mut counts = Vec::from_iter(groups.iter().map(|_| Count::late()));
+    let mut calls = Vec::new();
+    for (index, listed_group) in groups.iter().enumerate() {
+        let count = dead_letters::count(call, session, &listed_group.group);
+        calls.push(Box::pin(async move { (index, count.await) }));
+    }
+    let deadline = tokio::time::Instant::now() + 2 * fan_out::NODE_WAIT;
+    let mut results = futures::stream::iter(calls).buffer_unordered(COUNTS_MAX);
+    while let Ok(Some((index, count))) = tokio::time::timeout_at(deadline, results.next()).await {
+        counts[index] = count;
+    }
+    counts
 }
 
 /// Merges the nodes that did not respond. `coordinators` failed to list their groups, and `queues`
@@ -86,9 +118,10 @@ fn missing_nodes(coordinators: Vec<NodeId>, queues: &ClusterQueues) -> BTreeSet<
     coordinators.into_iter().chain(queues.unreachable.iter().copied()).collect_tree()
 }
 
-/// Serves one page of the share groups, each with its totals.
+/// Serves one page of the share groups, each with its totals. The groups that only track redrives
+/// are listed with `internal`.
 pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
-    let params = call.params(&["search", "topic", "sort", "skip", "limit"])?;
+    let params = call.params(&["search", "topic", "internal", "sort", "skip", "limit"])?;
     let sort = params.choice("sort", &["name", "backlog", "age"])?;
     let session = call.session().await?;
     let snapshot = session.topics().await?;
@@ -96,12 +129,15 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
         tokio::join!(groups::listing(call, &session, &snapshot, true), call.console.queues());
     let topic = params.text("topic");
     let matches = params.search();
+    let internal = params.flag("internal")?;
     let figures = by_group(call, &queues, topic);
     let figures_of = |listed_group: &GroupListing| {
         figures.get(listed_group.group.as_str()).map_or(&[][..], Vec::as_slice)
     };
     listed.retain(|listed_group| {
-        matches(&listed_group.group) && (topic.is_none() || !figures_of(listed_group).is_empty())
+        (internal || !is_own_group(&listed_group.group))
+            && matches(&listed_group.group)
+            && (topic.is_none() || !figures_of(listed_group).is_empty())
     });
     match sort {
         "backlog" => {
@@ -114,9 +150,12 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
     let page = params.page(listed)?;
     let members =
         page.items.iter().map(|listed_group| groups::member_count(&session, listed_group, topic));
-    let mut members = join_all(members).await.into_iter();
+    let members = join_all(members);
+    let (members, letters) = tokio::join!(members, count_letters(call, &session, &page.items));
+    let mut details = members.into_iter().zip(letters);
     let page = page.map(|listed_group| {
-        summary(&listed_group, members.next().flatten(), figures_of(&listed_group))
+        let (members, letters) = details.next().unwrap_or_default();
+        summary(&listed_group, members, figures_of(&listed_group), &letters)
     });
     to_json(&json!({ "groups": page, "missing_nodes": missing_nodes(missing, &queues) }))
 }
@@ -141,8 +180,9 @@ pub(super) async fn show(call: &Call<'_>) -> Result<String, Error> {
         let overrides = all.into_iter().filter(|entry| entry.source == "group");
         overrides.map(|entry| (entry.name, entry.value)).collect_tree::<BTreeMap<_, _>>()
     });
+    let letters = dead_letters::count(call, &session, id).await;
     let mut partitions = by_group(call, &queues, None).remove(id).unwrap_or_default();
-    let group = summary(&listed, Some(info.members.len()), &partitions);
+    let group = summary(&listed, Some(info.members.len()), &partitions, &letters);
     match sort {
         "backlog" => partitions.sort_dyn_by_key(|partition| Reverse(partition.backlog)),
         "age" => partitions.sort_dyn_by_key(|partition| Reverse(partition.oldest_age_ms)),

@@ -3,6 +3,7 @@
 use super::call::{Call, to_json};
 use crate::error::Error;
 use crate::fan_out::{self, Bounds, ByPartition, DiskUsage};
+use crate::limits::console::PAGE_ROWS_MAX;
 use crate::session::Session;
 use purlin_admin_api::tier_usage::TierUsage;
 use purlin_base::ordered::SortDyn as _;
@@ -49,7 +50,7 @@ struct Summary<'a> {
     /// The state of the topic's worst partition.
     state: State,
     unhealthy_partitions: usize,
-    /// The sum of the sizes of each partition's largest replica, if they are known.
+    /// The sum of the sizes of each partition's largest replica, if all of them are known.
     bytes: Option<i64>,
     /// The bytes in the remote tier, or `None` unless the topic is tiered.
     remote_bytes: Option<u64>,
@@ -81,7 +82,9 @@ impl<'a> Summary<'a> {
                 .unwrap_or(0),
             state: states().max().unwrap_or(State::Offline),
             unhealthy_partitions: states().filter(|state| *state != State::Healthy).count(),
-            bytes: disks.partitions.of_topic(&topic.name).copied().reduce(|sum, size| sum + size),
+            bytes: (0..topic.partitions.len() as i32)
+                .map(|number| disks.partitions.get(&topic.name, number).copied())
+                .sum(),
             remote_bytes: total(|usage| usage.remote_bytes),
             pending_bytes: total(|usage| usage.pending_bytes),
             records: None,
@@ -164,7 +167,8 @@ pub(super) async fn find(
     Ok((session, snapshot, topic))
 }
 
-/// Serves a topic's summary and one page of its partitions.
+/// Serves a topic's summary, one page of its partitions, and the transactions that have held its
+/// records back for longer than usual.
 pub(super) async fn show(call: &Call<'_>, name: &str) -> Result<String, Error> {
     let params = call.params(&["unhealthy", "skip", "limit"])?;
     let only_unhealthy = params.flag("unhealthy")?;
@@ -176,8 +180,11 @@ pub(super) async fn show(call: &Call<'_>, name: &str) -> Result<String, Error> {
     };
     let replication = moves.replication(&topic);
     let mut summary = Summary::of(&topic, &replication, &disks);
-    let bounds =
-        fan_out::bounds(&session.cluster, &snapshot, summary.topic_partitions().collect()).await;
+    let wanted = summary.topic_partitions().collect();
+    let (bounds, holds) = tokio::join!(
+        fan_out::bounds(&session.cluster, &snapshot, wanted),
+        session.admin.holds().within(&call.permissions).in_topic(name),
+    );
     summary.set_totals(&bounds);
     let mut all: Vec<(i32, &PartitionInfo)> = (0..).zip(&topic.partitions).collect();
     let state = |number: i32, partition: &PartitionInfo| {
@@ -206,7 +213,8 @@ pub(super) async fn show(call: &Call<'_>, name: &str) -> Result<String, Error> {
             "pending_bytes": tiers.pending_bytes,
         })
     });
-    to_json(&json!({ "topic": summary, "partitions": partitions }))
+    let holds = Vec::from_iter(holds.lasting().take(PAGE_ROWS_MAX));
+    to_json(&json!({ "topic": summary, "partitions": partitions, "holds": holds }))
 }
 
 pub(super) async fn configs(call: &Call<'_>, name: &str) -> Result<String, Error> {

@@ -4,18 +4,30 @@
 use super::call::{Call, to_json};
 use crate::error::Error;
 use crate::fan_out;
+use crate::login::Permissions;
 use futures::future::join_all;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
-use purlin_base::protocol::Str;
 use purlin_base::protocol::messages::describe_transactions::{
     DescribeTransactionsRequest, TransactionState,
 };
 use purlin_base::protocol::messages::list_transactions::ListTransactionsRequest;
+use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::NodeId;
 use purlin_client_core::admin::TransactionListing;
+use purlin_client_core::holds::{Description, Rights};
 use purlin_security::access::{Operation, Resource};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+
+impl Rights for Permissions {
+    fn may_read(&self, topic: &str) -> bool {
+        self.allows(Operation::Read, Resource::topic(topic))
+    }
+
+    fn may_describe(&self, transactional_id: &str) -> bool {
+        self.allows(Operation::Describe, Resource::transactional_id(transactional_id))
+    }
+}
 
 fn is_open(listing: &TransactionListing) -> bool {
     listing.state == "Ongoing" || listing.state.starts_with("Prepare")
@@ -44,9 +56,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
         }
     }
     by_id.retain(|id, transaction| {
-        matches(id)
-            && (!only_open || is_open(transaction))
-            && call.permissions.allows(Operation::Describe, Resource::transactional_id(id))
+        matches(id) && (!only_open || is_open(transaction)) && call.permissions.may_describe(id)
     });
     let mut all: Vec<TransactionListing> = by_id.into_values().collect();
     all.sort_dyn_by_key(|transaction| !is_open(transaction));
@@ -89,14 +99,39 @@ fn row(call: &Call<'_>, listing: &TransactionListing, state: Option<&Transaction
     })
 }
 
+/// Serves one transactional id, and one page of the partitions of its open transaction.
+pub(super) async fn show(call: &Call<'_>) -> Result<String, Error> {
+    let params = call.params(&["id", "skip", "limit"])?;
+    let id = params.text("id").ok_or_else(|| Error::BadRequest("id is required".to_owned()))?;
+    let action = "describe this transaction";
+    call.permissions.require(Operation::Describe, Resource::transactional_id(id), action)?;
+    let session = call.session().await?;
+    let mut info = match session.admin.describe_transaction(id).await {
+        Err(error) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => {
+            return Err(Error::NotFound("there is no such transactional id".to_owned()));
+        }
+        described => described?,
+    };
+    info.partitions.retain(|(topic, _)| call.permissions.can_see_topic(topic));
+    let topics = Vec::from_iter(info.partitions.iter().map(|(topic, _)| topic.as_str()));
+    let topic_count = topics.chunk_by(|a, b| a == b).count();
+    let finder = session.admin.holds().within(&call.permissions);
+    let mut description = Description::of(info, finder).await;
+    let held: Option<i64> = description.partitions.iter().map(|row| row.held_offsets).sum();
+    let partitions = params.page(std::mem::take(&mut description.partitions))?;
+    let mut body = json!(description);
+    body["topics"] = json!(topic_count);
+    body["held_offsets"] = json!(held);
+    body["partitions"] = json!(partitions);
+    to_json(&body)
+}
+
 /// Finds hanging transactions. This asks the leader of every partition, so the web page calls it
 /// only when the user asks for it.
 pub(super) async fn hanging(call: &Call<'_>) -> Result<String, Error> {
     let params = call.params(&["skip", "limit"])?;
     let mut all = call.session().await?.admin.hanging_transactions(None).await?;
-    all.retain(|transaction| {
-        call.permissions.allows(Operation::Read, Resource::topic(&transaction.topic))
-    });
+    all.retain(|transaction| call.permissions.may_read(&transaction.topic));
     let page = params.page(all)?.map(|transaction| {
         json!({
             "topic": transaction.topic,
