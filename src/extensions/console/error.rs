@@ -4,6 +4,7 @@
 use crate::limits::console::{REQUEST_MS_MAX, SEARCHES_MAX};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use purlin_base::protocol::ErrorCode;
 use purlin_http::Error as HttpError;
 use purlin_records::{jq, schema_client as schemas};
 
@@ -109,11 +110,56 @@ impl From<schemas::Error> for Error {
 
 impl From<purlin_client_core::Error> for Error {
     fn from(error: purlin_client_core::Error) -> Self {
-        let message = error.to_string();
+        let message = describe(&error);
         match HttpError::from(error).status() {
             StatusCode::NOT_FOUND => Self::NotFound(message),
             StatusCode::FORBIDDEN => Self::Forbidden(message),
             _ => Self::Unavailable(message),
         }
+    }
+}
+
+/// A client's error in words, without the name of Kafka's error code.
+pub(super) fn describe(error: &purlin_client_core::Error) -> String {
+    let purlin_client_core::Error::Refused { what, code, message } = error else {
+        return error.to_string();
+    };
+    match message.as_deref().filter(|message| !message.is_empty()) {
+        Some(message) => format!("{what}: {}: {message}", in_words(*code)),
+        None => format!("{what}: {}", in_words(*code)),
+    }
+}
+
+/// Kafka's error code in words. A broker does not say which right was missing, so a denial lists
+/// what each use needs. A handler that knows the right names it, with `Permissions::require`.
+pub(super) fn in_words(code: ErrorCode) -> String {
+    let needs = match code {
+        ErrorCode::TopicAuthorizationFailed => {
+            "the topic (Read to consume, Write to produce, DescribeConfigs for its configs)"
+        }
+        ErrorCode::GroupAuthorizationFailed => {
+            "the group (Describe to see it, Read to change its offsets, Delete to delete it)"
+        }
+        ErrorCode::TransactionalIdAuthorizationFailed => {
+            "the transactional id (Describe to see it, Write to use it)"
+        }
+        ErrorCode::ClusterAuthorizationFailed => {
+            "the cluster (Describe or DescribeConfigs to look, Alter or AlterConfigs to change)"
+        }
+        _ => return code.name().trim_end_matches("_EXCEPTION").replace('_', " ").to_lowercase(),
+    };
+    format!("you lack a right on {needs}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_is_described_in_words() {
+        let refused = |code| Error::from(purlin_client_core::Error::refused("t-0", code, None));
+        let denial = refused(ErrorCode::TopicAuthorizationFailed);
+        assert!(matches!(&denial, Error::Forbidden(text) if text.contains("Read to consume")));
+        assert_eq!(refused(ErrorCode::LeaderNotAvailable).to_string(), "t-0: leader not available");
     }
 }

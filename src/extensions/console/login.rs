@@ -2,9 +2,12 @@
 //! allow the user. `Local` has the metadata, config and listeners of the node that serves the
 //! console.
 
+mod denials;
+
 use super::error::Error;
 use super::{Host, Local};
 use crate::limits::console::NODE_WAIT_MS;
+use denials::RecentDenials;
 use purlin_client_core::{Address, Cluster, ClusterOptions};
 use purlin_metadata::Image;
 use purlin_metadata::state::Endpoint;
@@ -16,11 +19,13 @@ use purlin_security::trust::{AdminCaller, AdminLogin};
 use purlin_settings::broker::SSL_CLIENT_AUTH;
 use purlin_settings::config::ListenerScope;
 use std::net::IpAddr;
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, LazyLock};
+use std::time::{Duration, Instant};
 
 /// How often a long request checks that its user still exists.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+static DENIALS: LazyLock<RecentDenials> = LazyLock::new(RecentDenials::default);
 
 /// The ACLs for one caller, at the address of its browser.
 pub(super) struct Permissions {
@@ -83,18 +88,41 @@ impl Permissions {
     }
 
     /// Fails unless the ACLs allow the operation, and audits a denial. `action` completes the
-    /// message "may not …".
+    /// message "may not …", which then names the missing right.
     pub(super) fn require(
         &self,
         operation: Operation,
         resource: Resource<'_>,
         action: &str,
     ) -> Result<(), Error> {
-        if self.policy.authorize(self.enforced(), &self.session, operation, resource, "console") {
+        if self.allows(operation, resource) {
             return Ok(());
         }
-        Err(Error::Forbidden(format!("{} may not {action}", self.session.principal)))
+        let message = format!(
+            "{} may not {action}: that needs {operation} on {}",
+            self.session.principal,
+            in_words(resource)
+        );
+        // An open page repeats its requests, and only looks. Each attempt at a change is audited.
+        let only_looks = match operation {
+            Operation::Describe | Operation::DescribeConfigs => true,
+            Operation::Read => resource.kind != ResourceType::Group,
+            _ => false,
+        };
+        if !only_looks || DENIALS.is_new((self.session.address, &message), Instant::now()) {
+            self.policy.authorize(self.enforced(), &self.session, operation, resource, "console");
+        }
+        Err(Error::Forbidden(message))
     }
+}
+
+fn in_words(resource: Resource<'_>) -> String {
+    let kind = match resource.kind {
+        ResourceType::Cluster => return "the cluster".to_owned(),
+        ResourceType::TransactionalId => "transactional id".to_owned(),
+        kind => kind.name().to_lowercase(),
+    };
+    format!("{kind} '{}'", resource.name)
 }
 
 /// Resolves when the caller's user has been deleted. `since` is the node's state when the request

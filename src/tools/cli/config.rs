@@ -2,10 +2,7 @@
 
 use purlin_metadata::state::configs::ConfigKind;
 use purlin_node::settings;
-use purlin_settings::config::{
-    NodeFlags, OWN_KEYS, Origin, ResolvedSettings, Setting, derived_from, split_listener_key,
-};
-use purlin_settings::{UnsetValue, broker};
+use purlin_settings::config::{NodeFlags, OWN_KEYS, ResolvedSettings, split_listener_key};
 use purlin_terminal::command_config::{JavaArgs, print_java};
 use purlin_terminal::failure::{Failure, warn};
 use purlin_terminal::output::Output;
@@ -136,52 +133,34 @@ fn show(args: &ShowArgs) -> Result<(), Failure> {
     let resolved = args.inputs.resolve();
     require_valid(&resolved)?;
     let values = resolved.config.values();
-    let row = |key: &str, default: Option<&str>| {
-        let alias = || resolved.settings.get(derived_from(key)?);
+    let broker = &resolved.config.broker;
+    let row = |key: &str| {
+        let value = values.get(key).cloned();
+        let source = broker.source_of(key).filter(|_| value.is_some());
         Row {
             key: key.to_owned(),
-            value: values.get(key).cloned().or_else(|| default.map(str::to_owned)),
-            source: resolved.settings.get(key).or_else(alias).map_or("default".to_owned(), source),
+            value,
+            source: source.unwrap_or_else(|| "default".to_owned()),
             reloadable: settings::is_reloadable(key),
         }
     };
-    let mut rows: Vec<Row> = OWN_KEYS.into_iter().map(|key| row(key, None)).collect();
+    let mut rows: Vec<Row> = OWN_KEYS.into_iter().map(row).collect();
     for definition in settings::definitions() {
         let is_set = values.contains_key(definition.name());
-        let mut row = row(definition.name(), definition.fixed_default().as_deref());
+        let mut row = row(definition.name());
+        if !is_set {
+            let fixed = definition.fixed_default().filter(|_| !definition.follows_cluster_size());
+            row.value = fixed.map(String::from).or_else(|| broker.computed_default(definition));
+            row.source = definition.default_source();
+        }
         if definition.kind == ConfigKind::Password {
             row.value = row.value.map(|_| "(hidden)".to_owned());
-        } else if !is_set && follows_cluster_size(definition.name()) {
-            row.value = None;
-            row.source = "default (depends on the cluster's size)".to_owned();
         }
         if is_set || args.all {
             rows.push(row);
         }
     }
     let listener_keys = values.keys().filter(|key| split_listener_key(key).is_some());
-    rows.extend(listener_keys.map(|key| row(key, None)));
+    rows.extend(listener_keys.map(|key| row(key)));
     args.inputs.output.rows(&["key", "value", "source", "reloadable"], &rows)
-}
-
-/// Whether the default of this broker setting depends on the number of nodes.
-fn follows_cluster_size(name: &str) -> bool {
-    broker(name).is_some_and(|definition| {
-        !matches!(definition.unset, UnsetValue::Default | UnsetValue::Lower(_))
-    })
-}
-
-/// Describes where a setting's value comes from. For a value that an earlier start saved, it adds
-/// where that start got it.
-fn source(setting: &Setting) -> String {
-    let origin = match setting.origin {
-        _ if !setting.saved => return setting.source_name.clone(),
-        Origin::Flag => "saved from a flag",
-        Origin::Variable => "saved from the environment",
-        Origin::Kafka => "saved from Kafka's variables",
-        Origin::File => "saved from a config file",
-        Origin::Default => "saved default",
-        Origin::Unknown => "source not recorded",
-    };
-    format!("{} ({origin})", setting.source_name)
 }

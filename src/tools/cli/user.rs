@@ -9,7 +9,7 @@ use purlin_client_core::Admin;
 use purlin_console::limits::access::PASSWORD_BYTES_MAX;
 use purlin_records::spelling::did_you_mean;
 use purlin_security::access::{
-    AclFilter, Principal, ScramCredential, ScramMechanism, check_user_name,
+    AclFilter, Principal, ScramCredential, ScramMechanism, check_typed_user_name,
 };
 use purlin_security::limits::access::SCRAM_ITERATIONS;
 use purlin_security::tls::Secret;
@@ -83,10 +83,7 @@ pub(super) struct DeleteArgs {
 
 /// Parses a user's name. It refuses the principal form `User:NAME`.
 pub(super) fn user_name(text: &str) -> Result<String, String> {
-    if let Some(name) = text.strip_prefix("User:") {
-        return Err(format!("give the name without User:, as in {name:?}"));
-    }
-    check_user_name(text).map(|()| text.to_owned())
+    check_typed_user_name(text).map(|()| text.to_owned())
 }
 
 fn parse_iterations(text: &str) -> Result<u32, String> {

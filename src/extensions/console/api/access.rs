@@ -45,11 +45,14 @@ pub(super) async fn users(call: &Call<'_>) -> Result<String, Error> {
     let page = params.page(users)?.map(|user_credentials| {
         let name = user_credentials.first().map_or("", |credential| &credential.user);
         let principal = Principal::user(name);
+        let count = |principal: &str| counts.get(principal).copied().unwrap_or(0);
+        let inherited = group_memberships.inherited_principals(name);
         json!({
             "name": name,
             "mechanisms": user_credentials.iter().map(|credential| credential.mechanism.name()).collect::<Vec<_>>(),
             "super_user": call.permissions.is_super_user(&principal),
-            "acls": counts.get(principal.as_str()).unwrap_or(&0),
+            "acls": count(principal.as_str()),
+            "inherited_acls": inherited.iter().map(|principal| count(principal)).sum::<usize>(),
             "groups": Vec::from_iter(group_memberships.groups_of(name)),
         })
     });
@@ -58,7 +61,7 @@ pub(super) async fn users(call: &Call<'_>) -> Result<String, Error> {
 
 /// An ACL in the JSON form that `purlin acl list -o json` prints, and that the requests `add-acls`
 /// and `remove-acls` accept.
-fn acl_row(acl: &Acl) -> Value {
+pub(super) fn acl_row(acl: &Acl) -> Value {
     json!({
         "permission": acl.permission.name(),
         "principal": acl.principal,
@@ -71,21 +74,31 @@ fn acl_row(acl: &Acl) -> Value {
 }
 
 pub(super) async fn acls(call: &Call<'_>) -> Result<String, Error> {
-    let params = call.params(&["search", "principal", "skip", "limit"])?;
+    let params = call.params(&["search", "principal", "inherited", "skip", "limit"])?;
     call.permissions.require(Operation::Describe, Resource::CLUSTER, "list ACLs")?;
     let all = all_acls(call).await?;
     let matches = params.search();
     let principal = params.text("principal");
+    let user = principal.and_then(|principal| principal.strip_prefix("User:"));
+    let mut inherited = Vec::new();
+    if params.flag("inherited")?
+        && let Some(user) = user
+    {
+        let stored = call.session().await?.admin.users().memberships().await?;
+        inherited = stored.unwrap_or_default().inherited_principals(user);
+    }
     let mut matching_acls: Vec<&Acl> = all.iter().flatten().collect();
     matching_acls.retain(|acl| {
-        principal.is_none_or(|principal| acl.principal == principal)
-            && (matches(&acl.principal) || matches(&acl.name))
+        principal.is_none_or(|principal| {
+            acl.principal == principal || inherited.contains(&acl.principal)
+        }) && (matches(&acl.principal) || matches(&acl.name))
     });
     matching_acls.sort_dyn_by_key(|acl| &acl.principal);
     let has_groups = all.iter().flatten().any(|acl| acl.group().is_some());
     to_json(&json!({
         "acls": params.page(matching_acls)?.map(acl_row),
         "enforced": all.is_some(),
+        "super_user": user.is_some_and(|user| call.permissions.is_super_user(&Principal::user(user))),
         "ignores_groups": has_groups && !call.permissions.enforced().applies_groups,
     }))
 }

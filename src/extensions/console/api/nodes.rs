@@ -1,10 +1,9 @@
-//! The web console's API for nodes, the metadata quorum, and the placement of replicas.
+//! The web console's API for nodes and the metadata quorum.
 //!
 //! `Facts` holds what the console has gathered from the cluster: its brokers, topics and quorum,
 //! and each node's health report. A *finding* is one problem in such a report.
 
 use super::call::{Call, to_json};
-use super::topics;
 use crate::error::Error;
 use crate::fan_out::{self, DiskUsage};
 use crate::session::Session;
@@ -14,7 +13,6 @@ use purlin_admin_api::health::is_ready;
 use purlin_base::types::NodeId;
 use purlin_client_core::admin::health::Facts;
 use purlin_client_core::admin::{self, ClusterBroker, ConfigEntry, QuorumMember};
-use purlin_client_core::cluster::{PartitionInfo, TopicInfo};
 use purlin_metadata::state::configs::{DRAIN, VERSION};
 use purlin_security::access::{Operation, Resource};
 use serde_json::{Value, json};
@@ -52,22 +50,6 @@ async fn configs(
     fan_out::within_node_timeout(session.admin.describe_configs(&resource, false))
         .await
         .unwrap_or_default()
-}
-
-/// Lists a node's configs. The brokers withhold the values of secrets.
-pub(super) async fn all_configs(call: &Call<'_>, id: &str) -> Result<String, Error> {
-    call.params(&[])?;
-    call.permissions.require(
-        Operation::DescribeConfigs,
-        Resource::CLUSTER,
-        "describe broker configs",
-    )?;
-    let node =
-        call.local.image.brokers().map(|broker| broker.id).find(|node| node.to_string() == id);
-    let node = node.ok_or_else(|| Error::NotFound("there is no such node".to_owned()))?;
-    let resource = admin::Resource::Broker(Some(node));
-    let entries = call.session().await?.admin.describe_configs(&resource, true).await?;
-    topics::config_list(&entries)
 }
 
 /// The JSON object that describes one node in the list.
@@ -134,56 +116,4 @@ fn quorum(facts: &Facts) -> Option<Value> {
         "metadata_version": facts.reports.values().map(|report| report.finalized).max(),
         "members": voters.chain(learners).collect::<Vec<_>>(),
     }))
-}
-
-/// The replica map: for each topic and node, one character per partition.
-pub(super) async fn replicas(call: &Call<'_>) -> Result<String, Error> {
-    let params = call.params(&["search", "internal", "skip", "limit"])?;
-    call.permissions.require(Operation::Describe, Resource::CLUSTER, "describe the cluster")?;
-    let matches = params.search();
-    let internal = params.flag("internal")?;
-    let facts = call.session().await?.facts().await?;
-    let mut topics: Vec<&TopicInfo> = Vec::new();
-    for topic in facts.topics.topics.values() {
-        if (internal || !topic.internal)
-            && matches(&topic.name)
-            && call.permissions.can_see_topic(&topic.name)
-        {
-            topics.push(topic);
-        }
-    }
-    let is_fully_replicated = |partition: &PartitionInfo| {
-        partition
-            .replicas
-            .iter()
-            .all(|node| matches!(replica_symbol(&facts, partition, *node), 'L' | 'F'))
-    };
-    topics.sort_by_cached_key(|topic| topic.partitions.iter().all(is_fully_replicated));
-    let nodes: Vec<NodeId> = facts.cluster.brokers.iter().map(|broker| broker.id).collect();
-    let page = params.page(topics)?.map(|topic| {
-        let symbols = |node: &NodeId| -> String {
-            topic
-                .partitions
-                .iter()
-                .map(|partition| replica_symbol(&facts, partition, *node))
-                .collect()
-        };
-        json!({ "topic": topic.name, "replicas": nodes.iter().map(symbols).collect::<Vec<_>>() })
-    });
-    to_json(&json!({ "nodes": nodes, "topics": page }))
-}
-
-/// A replica's character in the map: `L` leader, `F` in-sync follower, `B` behind, `R` read-only
-/// leader, `O` offline, and `.` for no replica.
-fn replica_symbol(facts: &Facts, partition: &PartitionInfo, node: NodeId) -> char {
-    let leads = partition.leader == Some(node);
-    match () {
-        () if !partition.replicas.contains(&node) => '.',
-        () if facts.unreachable.contains(&node) => 'O',
-        () if leads && partition.is_read_only() => 'R',
-        () if partition.offline.contains(&node) => 'O',
-        () if leads => 'L',
-        () if partition.isr.contains(&node) => 'F',
-        () => 'B',
-    }
 }

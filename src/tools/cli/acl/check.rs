@@ -2,12 +2,12 @@
 //! code locally on the cluster's ACLs and settings.
 
 use super::Row;
-use super::flags::{OperationFlags, ResourceFlags, principal};
+use super::flags::{OperationFlags, ResourceFlags};
 use crate::user::groups::{group_name, warn_unless_enforced};
 use purlin_client_core::{Admin, admin};
 use purlin_security::access::{
     Acl, AclFilter, Change, Decision, EnforcedRules, Operation, Policy, Principal, Resource,
-    ResourceType, Rules, Session, TokenGroups, WILDCARD,
+    ResourceType, Rules, Session, TokenGroups, WILDCARD, check_topic_pattern,
 };
 use purlin_settings::broker::ACL_GROUPS_ENABLE;
 use purlin_terminal::connect::ClusterArgs;
@@ -23,7 +23,7 @@ use std::net::{IpAddr, Ipv4Addr};
     purlin acl check --user bob --consumer --topic logs --group bob --host 10.0.0.7")]
 pub(crate) struct CheckArgs {
     /// The user who sends the request
-    #[arg(short = 'u', long, value_name = "NAME", value_parser = principal)]
+    #[arg(short = 'u', long, value_name = "NAME", value_parser = Principal::parse)]
     user: Principal,
     /// A group that the user's token lists; may be repeated. Stored memberships always count
     #[arg(long, value_name = "NAME", value_parser = group_name)]
@@ -54,6 +54,9 @@ struct AccessDecision<'a> {
 pub(super) async fn run(args: CheckArgs) -> Result<(), Failure> {
     let mut requests = Vec::new();
     for (kind, name) in args.resources.all() {
+        if kind == ResourceType::Topic {
+            check_topic_pattern(name).map_err(Failure::Usage)?;
+        }
         let operations = args.operations.for_resource(kind, false).map_err(Failure::Usage)?;
         requests
             .extend(operations.into_iter().map(|operation| (operation, Resource { kind, name })));

@@ -2,7 +2,6 @@
 
 use crate::user::groups::group_name;
 use purlin_base::ordered::SortDyn as _;
-use purlin_base::types::TopicName;
 use purlin_security::access::{
     Acl, AclFilter, CLUSTER_NAME, GROUP_PREFIX, NameMatch, Operation, PatternType, Permission,
     Principal, ResourceType, WILDCARD,
@@ -12,8 +11,7 @@ use purlin_security::access::{
 #[derive(Debug, clap::Args)]
 pub(super) struct ResourceFlags {
     /// A topic, or '*' for all; may be repeated
-    #[arg(short = 't', long, value_name = "NAME", value_parser = topic,
-          help_heading = "Resources")]
+    #[arg(short = 't', long, value_name = "NAME", help_heading = "Resources")]
     topic: Vec<String>,
     /// A consumer group, or '*' for all; may be repeated
     #[arg(short = 'g', long, value_name = "NAME", help_heading = "Resources")]
@@ -49,8 +47,8 @@ pub(super) struct OperationFlags {
 #[derive(Debug, clap::Args)]
 pub(super) struct AclFlags {
     /// A user, or '*' for everyone; may be repeated
-    #[arg(short = 'u', long, value_name = "NAME", value_parser = principal)]
-    pub(super) user: Vec<Principal>,
+    #[arg(short = 'u', long, value_name = "NAME", value_parser = user)]
+    user: Vec<String>,
     /// A group of users, which ACLs call Group:NAME; may be repeated
     #[arg(long, value_name = "NAME", value_parser = group_name)]
     user_group: Vec<String>,
@@ -69,25 +67,9 @@ pub(super) struct AclFlags {
     host: Vec<String>,
 }
 
-/// Accepts `alice` and `User:alice`.
-pub(super) fn principal(text: &str) -> Result<Principal, String> {
-    match text.strip_prefix("User:").unwrap_or(text) {
-        "" => Err("the name must not be empty".to_owned()),
-        name => Ok(Principal::user(name)),
-    }
-}
-
-/// Parses `--topic`, which is a topic name, a prefix of one, or `*`.
-fn topic(text: &str) -> Result<String, String> {
-    if text != WILDCARD && text.contains(WILDCARD) {
-        return Err("* stands alone, for all topics; for a prefix, use --prefix".to_owned());
-    }
-    // `.` and `..` skip the check, because they are valid prefixes although they are not valid
-    // topic names.
-    if text != WILDCARD && !matches!(text, "." | "..") {
-        TopicName::new(text).map_err(|error| error.to_string())?;
-    }
-    Ok(text.to_owned())
+/// Parses `--user`, and keeps it as it was typed: only a new ACL refuses a doubtful name.
+fn user(text: &str) -> Result<String, String> {
+    Principal::parse(text).map(|_| text.to_owned())
 }
 
 /// The values of a repeated flag. An absent flag gives one `None`, which matches anything in a
@@ -148,9 +130,24 @@ impl OperationFlags {
 }
 
 impl AclFlags {
+    pub(super) fn users(&self) -> Vec<Principal> {
+        self.user.iter().filter_map(|text| Principal::parse(text).ok()).collect()
+    }
+
     fn principals(&self) -> Vec<String> {
         let groups = self.user_group.iter().map(|name| format!("{GROUP_PREFIX}{name}"));
-        self.user.iter().map(Principal::to_string).chain(groups).collect()
+        self.users().iter().map(Principal::to_string).chain(groups).collect()
+    }
+
+    /// The principals to look for among the stored ACLs. Kafka's API also stores principals of other
+    /// types, such as `user:alice`, so `--user` with such a name finds those too.
+    fn stored_principals(&self) -> Vec<String> {
+        let is_other_type = |text: &&String| {
+            text.split_once(':').is_some_and(|(kind, _)| !matches!(kind, "User" | "Group"))
+        };
+        let mut principals = self.principals();
+        principals.extend(self.user.iter().filter(is_other_type).cloned());
+        principals
     }
 
     fn pattern_type(&self, kind: ResourceType) -> PatternType {
@@ -174,6 +171,7 @@ impl AclFlags {
                     .to_owned(),
             );
         }
+        self.user.iter().try_for_each(|text| Principal::parse_for_new_acl(text).map(drop))?;
         let acl = |filter: AclFilter| {
             let resource_type = filter.resource_type?;
             Some(Acl {
@@ -186,7 +184,8 @@ impl AclFlags {
                 permission: self.permission(),
             })
         };
-        let mut acls: Vec<Acl> = self.to_list()?.into_iter().filter_map(acl).collect();
+        let filters = self.filters(&self.principals())?;
+        let mut acls: Vec<Acl> = filters.into_iter().filter_map(acl).collect();
         acls.sort_dyn();
         acls.dedup();
         acls.iter().try_for_each(|acl| acl.check().and_then(|()| acl.check_effect()))?;
@@ -210,9 +209,14 @@ impl AclFlags {
         Ok(filters)
     }
 
-    /// Builds the filters for `acl list`, one for each combination of the flags' values. An absent
-    /// flag matches anything.
+    /// Builds the filters for `acl list`.
     pub(super) fn to_list(&self) -> Result<Vec<AclFilter>, String> {
+        self.filters(&self.stored_principals())
+    }
+
+    /// Builds one filter for each combination of `principals` and the other flags' values. An absent
+    /// flag matches anything.
+    pub(super) fn filters(&self, principals: &[String]) -> Result<Vec<AclFilter>, String> {
         let mut filters = Vec::new();
         for resource in values_or_match_any(&self.resources.all()) {
             let operations = match resource {
@@ -231,7 +235,7 @@ impl AclFlags {
                 permission: self.deny.then_some(Permission::Deny),
                 ..AclFilter::default()
             };
-            for principal in values_or_match_any(&self.principals()) {
+            for principal in values_or_match_any(principals) {
                 for host in values_or_match_any(&self.host) {
                     filters.extend(values_or_match_any(&operations).into_iter().map(|operation| {
                         AclFilter {

@@ -8,6 +8,7 @@ use super::user::groups::warn_unless_enforced;
 use flags::AclFlags;
 use purlin_admin_api::risks::{self, Risk};
 use purlin_client_core::Admin;
+use purlin_client_core::admin::acl_review::AclReview;
 use purlin_security::access::{Acl, AclFilter, GROUP_PREFIX, NameMatch, Permission, Principal};
 use purlin_terminal::connect::{ClusterArgs, block_on};
 use purlin_terminal::failure::{Failure, warn};
@@ -28,13 +29,13 @@ pub(super) enum AclCommand {
     /// List ACLs; a resource also shows the prefixes and wildcards that cover it
     #[command(after_help = "Examples:\n  \
         purlin acl list --topic orders\n  \
-        purlin acl list --user alice")]
-    List(AddArgs),
+        purlin acl list --user alice --inherited")]
+    List(ListArgs),
     /// Say whether a request would be allowed, and why; exit 1 if it is denied
     Check(check::CheckArgs),
 }
 
-/// Flags of `acl add` and `acl list`.
+/// Flags of `acl add`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
     purlin acl add --user alice --producer --topic orders\n  \
@@ -44,6 +45,18 @@ pub(super) enum AclCommand {
 pub(super) struct AddArgs {
     #[command(flatten)]
     acls: AclFlags,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// Flags of `acl list`.
+#[derive(Debug, clap::Args)]
+pub(super) struct ListArgs {
+    #[command(flatten)]
+    acls: AclFlags,
+    /// Also list the ACLs that apply to the user through its groups and User:*
+    #[arg(long, requires = "user")]
+    inherited: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -153,23 +166,14 @@ async fn warn_of_memberships(admin: &Admin, users: &[Principal]) {
 
 async fn add(args: AddArgs) -> Result<(), Failure> {
     let acls = args.acls.to_add().map_err(Failure::Usage)?;
-    warn_of_groups_as_users(&args.acls.user);
+    warn_of_groups_as_users(&args.acls.users());
     let admin = args.cluster.admin().await?;
-    // The existing ACLs are read only to count duplicates, so a failure must not prevent the
-    // change.
-    let principal = acls
-        .first()
-        .map(|acl| acl.principal.clone())
-        .filter(|first| acls.iter().all(|acl| acl.principal == *first));
-    let existing = admin
-        .acls()
-        .list(&AclFilter { principal, ..AclFilter::default() })
-        .await
-        .unwrap_or_default();
+    let review = AclReview::of(&admin, &acls).await;
     show_risk_if_any(&acls, Permission::Deny, risks::ADD_DENY);
     admin.acls().create(&acls).await.map_err(|error| Failure::of_change(error, SHOW_COMMAND))?;
     warn_of_unenforced_acls(&admin, &acls).await;
-    let verb = match acls.iter().filter(|acl| existing.contains(acl)).count() {
+    review.warnings.iter().for_each(|warning| warn(warning));
+    let verb = match review.duplicates.len() {
         0 => "added".to_owned(),
         duplicates => format!("{duplicates} existed already; added {} of", acls.len() - duplicates),
     };
@@ -178,11 +182,12 @@ async fn add(args: AddArgs) -> Result<(), Failure> {
 
 async fn remove(args: RemoveArgs) -> Result<(), Failure> {
     let filters = args.acls.to_remove().map_err(Failure::Usage)?;
-    warn_of_groups_as_users(&args.acls.user);
+    warn_of_groups_as_users(&args.acls.users());
     let admin = args.cluster.admin_to_change().await?;
     let acls = matching_acls(&admin, &filters).await?;
-    if !args.acls.user.is_empty() {
-        warn_of_memberships(&admin, &args.acls.user).await;
+    let users = args.acls.users();
+    if !users.is_empty() {
+        warn_of_memberships(&admin, &users).await;
     }
     if acls.is_empty() {
         let next = format!("{SHOW_COMMAND}; a prefix needs --prefix, and a Deny needs --deny");
@@ -208,10 +213,19 @@ async fn remove(args: RemoveArgs) -> Result<(), Failure> {
     print(&args.cluster.output, Some("removed"), &acls)
 }
 
-async fn list(args: AddArgs) -> Result<(), Failure> {
-    let filters = args.acls.to_list().map_err(Failure::Usage)?;
-    warn_of_groups_as_users(&args.acls.user);
+async fn list(args: ListArgs) -> Result<(), Failure> {
+    let mut filters = args.acls.to_list().map_err(Failure::Usage)?;
+    let users = args.acls.users();
+    warn_of_groups_as_users(&users);
     let admin = args.cluster.admin().await?;
+    if args.inherited {
+        let stored = admin.users().memberships().await?.unwrap_or_default();
+        let principals: Vec<String> =
+            users.iter().flat_map(|user| stored.inherited_principals(user.name())).collect();
+        if !principals.is_empty() {
+            filters.extend(args.acls.filters(&principals).map_err(Failure::Usage)?);
+        }
+    }
     let acls = matching_acls(&admin, &filters).await?;
     warn_of_unenforced_acls(&admin, &acls).await;
     print(&args.cluster.output, None, &acls)

@@ -6,7 +6,8 @@ use purlin_base::ordered::SortDyn as _;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::NodeId;
 use purlin_client_core::Admin;
-use purlin_client_core::admin::{ConfigChange, ConfigEntry, Resource};
+use purlin_client_core::admin::configs::ExplainedConfig;
+use purlin_client_core::admin::{ConfigChange, Resource};
 use purlin_metadata::state::configs::ConfigKind;
 use purlin_records::spelling::did_you_mean;
 use purlin_records::spelling::nearest;
@@ -136,39 +137,59 @@ struct Setting {
     nodes: Vec<NodeId>,
     /// Whether `set` can change it.
     dynamic: bool,
+    /// The flags, variables or files that gave the value, or what its default depends on.
+    origin: Vec<String>,
+    /// The value that applies, if it is not `value`.
+    in_force: Option<String>,
+    /// Why another value applies.
+    note: Option<String>,
 }
 
 async fn get(args: GetArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin().await?;
     let mut rows: Vec<Setting> = Vec::new();
     for node in nodes(&admin, args.node).await? {
-        let entries = admin.describe_configs(&Resource::Broker(Some(node)), false).await?;
-        let names = || entries.iter().map(|entry| entry.name.as_str());
+        let configs = admin.configs().explain(&Resource::Broker(Some(node))).await?;
+        let names = || configs.iter().map(|config| config.entry.name.as_str());
         if let Some(key) = args.keys.iter().find(|key| names().all(|name| name != *key)) {
             return Err(unknown_setting_failure(key, names()));
         }
-        for ConfigEntry { name, value, source, read_only, .. } in entries {
-            let is_shown = args.keys.contains(&name)
-                || args.all
-                || (args.keys.is_empty() && source != "default");
-            match rows
-                .iter_mut()
-                .find(|row| (&row.key, &row.value, row.source) == (&name, &value, source))
-            {
-                Some(row) => row.nodes.push(node),
+        for ExplainedConfig { entry, explanation } in configs {
+            let is_changed = entry.source != "default" || explanation.note.is_some();
+            let is_shown =
+                args.keys.contains(&entry.name) || args.all || (args.keys.is_empty() && is_changed);
+            let origin = explanation.origin.filter(|origin| origin != entry.source);
+            let same = rows.iter_mut().find(|row| {
+                (&row.key, &row.value, row.source) == (&entry.name, &entry.value, entry.source)
+                    && row.in_force == explanation.in_force
+            });
+            match same {
+                Some(row) => {
+                    row.nodes.push(node);
+                    let origin = origin.filter(|origin| !row.origin.contains(origin));
+                    row.origin.extend(origin);
+                }
                 None if is_shown => rows.push(Setting {
-                    key: name,
-                    value,
-                    source,
+                    key: entry.name,
+                    value: entry.value,
+                    source: entry.source,
                     nodes: vec![node],
-                    dynamic: !read_only,
+                    dynamic: !entry.read_only,
+                    origin: Vec::from_iter(origin),
+                    in_force: explanation.in_force,
+                    note: explanation.note,
                 }),
                 None => {}
             }
         }
     }
     rows.sort_dyn_by(|a, b| a.key.cmp(&b.key));
-    args.cluster.output.rows(&["key", "value", "source", "nodes", "dynamic"], &rows)
+    let mut columns = vec!["key", "value"];
+    columns.extend(rows.iter().any(|row| row.in_force.is_some()).then_some("in_force"));
+    columns.extend(["source", "nodes", "dynamic"]);
+    columns.extend(rows.iter().any(|row| !row.origin.is_empty()).then_some("origin"));
+    columns.extend(rows.iter().any(|row| row.note.is_some()).then_some("note"));
+    args.cluster.output.rows(&columns, &rows)
 }
 
 #[derive(Serialize)]

@@ -5,7 +5,6 @@ mod delete_records;
 mod describe;
 
 use super::confirm::{Confirm, is_stderr_terminal};
-use purlin_base::ordered::SortDyn as _;
 use purlin_base::protocol::ErrorCode;
 use purlin_client_core::admin::assessment::{Assessment, Assessor};
 use purlin_client_core::admin::{
@@ -15,7 +14,6 @@ use purlin_client_core::cluster::TopicInfo;
 use purlin_client_core::{Admin, Error};
 use purlin_records::spelling::did_you_mean;
 use purlin_records::spelling::nearest;
-use purlin_settings::Visibility;
 use purlin_terminal::connect::{ClusterArgs, block_on};
 use purlin_terminal::failure::Failure;
 use purlin_terminal::output::{Output, table};
@@ -249,26 +247,11 @@ async fn known_keys(admin: &Admin) -> Vec<String> {
         .collect()
 }
 
-/// All configs of a topic. A Purlin broker omits some configs unless they are set, so those are
-/// added here with their defaults.
+/// All configs of a topic, including those that a Purlin broker otherwise lists only where they are
+/// set.
 async fn all_configs(admin: &Admin, topic: &str) -> Result<Vec<ConfigEntry>, Failure> {
-    let mut entries = admin.describe_configs(&Resource::Topic(topic.to_owned()), true).await?;
-    if admin.features().is_purlin().await? {
-        let unlisted = purlin_settings::TOPIC
-            .iter()
-            .filter(|definition| definition.listed == Visibility::WhereSet);
-        entries.extend(unlisted.map(|definition| ConfigEntry {
-            name: definition.name().to_owned(),
-            value: definition.default.map(str::to_owned),
-            source: "default",
-            read_only: false,
-            documentation: Some(definition.doc.to_owned()),
-        }));
-        // The sort is stable, so `dedup_by` keeps the cluster's entry and drops the default.
-        entries.sort_dyn_by(|entry, other| entry.name.cmp(&other.name));
-        entries.dedup_by(|entry, other| entry.name == other.name);
-    }
-    Ok(entries)
+    let configs = admin.configs().explain(&Resource::Topic(topic.to_owned())).await?;
+    Ok(configs.into_iter().map(|config| config.entry).collect())
 }
 
 #[derive(Serialize)]

@@ -1,27 +1,27 @@
-//! The web console's requests that create, change and delete users and ACLs.
+//! The web console's requests that create, change and delete users, ACLs and quotas.
 
 use super::audit::audited;
+use crate::api::access::acl_row;
 use crate::api::call::Call;
 use crate::error::Error;
 use crate::fields::Fields;
 use crate::limits::access::PASSWORD_BYTES_MAX;
 use crate::limits::console::PAGE_ROWS_MAX;
 use crate::session::Session;
+use purlin_client_core::admin::acl_review::AclReview;
 use purlin_security::access::{
-    Acl, CLUSTER_NAME, Operation, Resource, ResourceType, ScramCredential, ScramMechanism,
-    WILDCARD, check_user_name,
+    Acl, AclFilter, CLUSTER_NAME, Entity, Operation, Principal, QuotaKind, Resource, ResourceType,
+    ScramCredential, ScramMechanism, WILDCARD, check_typed_user_name,
 };
 use purlin_security::limits::access::SCRAM_ITERATIONS;
 use purlin_security::tls::Secret;
+use purlin_settings::config::units;
 use serde_json::{Value, json};
 
 /// Reads and checks the user name in a request's body.
 fn user(fields: Fields<'_>) -> Result<&str, Error> {
     let name = fields.required("user")?;
-    if name.starts_with("User:") {
-        return Err(Error::BadRequest("give the name without User:".to_owned()));
-    }
-    check_user_name(name).map_err(Error::BadRequest)?;
+    check_typed_user_name(name).map_err(Error::BadRequest)?;
     Ok(name)
 }
 
@@ -112,23 +112,83 @@ fn acl(value: &Value) -> Result<Acl, Error> {
     })
 }
 
-/// Creates the ACLs in `body` if `adds` is set, and otherwise deletes them.
-pub(super) async fn change_acls(call: &Call<'_>, body: &Value, adds: bool) -> Result<Value, Error> {
+/// Parses the ACLs of a request's body.
+fn acls(body: &Value) -> Result<Vec<Acl>, Error> {
     let given = Fields::of(body, &["acls"])?.list("acls")?;
     if !(1..=PAGE_ROWS_MAX).contains(&given.len()) {
         return Err(Error::BadRequest(format!("acls must list 1 to {PAGE_ROWS_MAX} ACLs")));
     }
-    let acls: Vec<Acl> = given.iter().map(acl).collect::<Result<_, _>>()?;
-    for acl in acls.iter().filter(|_| adds) {
-        acl.check().and_then(|()| acl.check_effect()).map_err(Error::BadRequest)?;
+    given.iter().map(acl).collect()
+}
+
+/// Checks an ACL that is to be added. Its principal may be a user's name as `--user` takes it.
+fn new_acl(mut acl: Acl) -> Result<Acl, String> {
+    if acl.group().is_none() {
+        acl.principal = Principal::parse_for_new_acl(&acl.principal)?.to_string();
     }
+    acl.check()?;
+    acl.check_effect()?;
+    Ok(acl)
+}
+
+/// Checks and reviews the ACLs in `body`, and creates them if `adds` is set.
+pub(super) async fn add_acls(call: &Call<'_>, body: &Value, adds: bool) -> Result<Value, Error> {
+    let acls: Result<Vec<Acl>, String> = acls(body)?.into_iter().map(new_acl).collect();
+    let acls = acls.map_err(Error::BadRequest)?;
     call.permissions.require(Operation::Alter, Resource::CLUSTER, "manage ACLs")?;
     let admin = &call.session().await?.admin;
-    let subjects: Vec<String> = acls.iter().map(Acl::to_string).collect();
+    let review = AclReview::of(admin, &acls).await;
     if adds {
+        let subjects: Vec<String> = acls.iter().map(Acl::to_string).collect();
         audited(call, "add-acls", &subjects, admin.acls().create(&acls)).await?;
-    } else {
-        audited(call, "remove-acls", &subjects, admin.acls().delete(&acls)).await?;
     }
+    let duplicates: Vec<Value> = review.duplicates.iter().map(acl_row).collect();
+    Ok(json!({ "duplicates": duplicates, "warnings": review.warnings }))
+}
+
+/// Deletes the ACLs in `body`. Their names are not checked, so that any stored ACL can be removed.
+pub(super) async fn remove_acls(call: &Call<'_>, body: &Value) -> Result<Value, Error> {
+    let acls = acls(body)?;
+    call.permissions.require(Operation::Alter, Resource::CLUSTER, "manage ACLs")?;
+    let admin = &call.session().await?.admin;
+    let stored = admin.acls().list(&AclFilter::default()).await?;
+    if !acls.iter().any(|acl| stored.contains(acl)) {
+        return Err(Error::NotFound("no ACL matches".to_owned()));
+    }
+    let subjects: Vec<String> = acls.iter().map(Acl::to_string).collect();
+    audited(call, "remove-acls", &subjects, admin.acls().delete(&acls)).await?;
     Ok(json!({}))
+}
+
+/// Sets one quota if `sets` is set, and otherwise removes it.
+pub(super) async fn change_quota(
+    call: &Call<'_>,
+    body: &Value,
+    sets: bool,
+) -> Result<Value, Error> {
+    let known: &[&str] = if sets { &["entity", "quota", "value"] } else { &["entity", "quota"] };
+    let fields = Fields::of(body, known)?;
+    let entity = Entity::from_parts(fields.pairs("entity")?).map_err(Error::BadRequest)?;
+    let kind = QuotaKind::from_key(fields.required("quota")?).map_err(Error::BadRequest)?;
+    let mut rate = None;
+    if sets {
+        let user = entity.parts().find_map(|(key, name)| name.filter(|_| key == "user"));
+        user.map_or(Ok(()), check_typed_user_name).map_err(Error::BadRequest)?;
+        entity.check(kind).map_err(Error::BadRequest)?;
+        let value = units::quota_rate(kind, fields.required("value")?);
+        rate = Some(value.map_err(Error::BadRequest)?.get());
+    }
+    call.permissions.require(Operation::AlterConfigs, Resource::CLUSTER, "manage quotas")?;
+    let admin = &call.session().await?.admin;
+    if !sets {
+        let stored = admin.quotas().list().await?;
+        if !stored.iter().any(|quota| quota.entity == entity && quota.kind == kind) {
+            return Err(Error::NotFound(format!("there is no such quota for {entity}")));
+        }
+    }
+    let action = if sets { "set-quota" } else { "remove-quota" };
+    let subjects = [format!("{entity}: {}", kind.key())];
+    let changes = [(entity, vec![(kind, rate)])];
+    audited(call, action, &subjects, admin.quotas().alter(&changes)).await?;
+    Ok(json!({ "value": rate }))
 }

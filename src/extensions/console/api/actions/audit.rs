@@ -2,7 +2,7 @@
 //! and translates its errors. An action gets one line for each *subject*, a thing that it changes.
 
 use crate::api::call::Call;
-use crate::error::Error;
+use crate::error::{Error, describe};
 use crate::login::Permissions;
 use purlin_base::protocol::ErrorCode;
 
@@ -57,7 +57,7 @@ fn is_outcome_unknown(error: &purlin_client_core::Error) -> bool {
 
 /// Translates the error of a change for the browser.
 pub(super) fn failure(error: purlin_client_core::Error) -> Error {
-    let message = error.to_string();
+    let message = describe(&error);
     match error.code() {
         _ if is_outcome_unknown(&error) => Error::OutcomeUnknown(message),
         Some(ErrorCode::TopicAlreadyExists | ErrorCode::UnknownMemberId) => {

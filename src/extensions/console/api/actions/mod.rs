@@ -41,8 +41,11 @@ pub(super) async fn run(call: &Call<'_>, name: &str, body: Body) -> Result<Strin
         "create-user" => access::set_password(call, body, true).await?,
         "set-password" => access::set_password(call, body, false).await?,
         "delete-user" => access::delete_user(call, body).await?,
-        "add-acls" => access::change_acls(call, body, true).await?,
-        "remove-acls" => access::change_acls(call, body, false).await?,
+        "preview-acls" => access::add_acls(call, body, false).await?,
+        "add-acls" => access::add_acls(call, body, true).await?,
+        "remove-acls" => access::remove_acls(call, body).await?,
+        "set-quota" => access::change_quota(call, body, true).await?,
+        "remove-quota" => access::change_quota(call, body, false).await?,
         _ => return Err(Error::NotFound("there is no such action".to_owned())),
     })
 }

@@ -12,7 +12,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use purlin_base::protocol::records::Header;
 use purlin_client_core::{Producer, ProducerOptions, ProducerRecord};
-use purlin_records::typed::Part;
+use purlin_records::typed::{Part, plain_json};
 use purlin_security::access::{Operation, Resource};
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -56,13 +56,24 @@ pub(super) async fn produce(call: &Call<'_>, body: &Value) -> Result<Value, Erro
     call.permissions.require(Operation::Write, Resource::topic(topic), "write to this topic")?;
     let (session, ..) = topics::find(call, topic).await?;
     let mut encoder = PartEncoder::new(call, &session.registry, fields);
+    let mut is_value_encoded = false;
     for (part, bytes) in [(Part::Key, &mut record.key), (Part::Value, &mut record.value)] {
         if let Some(bytes) = bytes
             && let Some(encoded) = encoder.encode(part, bytes.clone()).await?
         {
             *bytes = encoded;
+            is_value_encoded |= part == Part::Value;
             record.headers.retain(|header| !part.is_named_by(header));
         }
+    }
+    let mut warnings = encoder.into_warnings();
+    let subject = format!("{topic}-value");
+    if !is_value_encoded
+        && plain_json::is_in(&record)
+        && call.local.has_schemas
+        && call.permissions.allows(Operation::Describe, Resource::subject(&subject))
+    {
+        warnings.extend(plain_json::warning(&session.registry, topic).await);
     }
     let options = ProducerOptions {
         linger_ms: 0,
@@ -75,7 +86,6 @@ pub(super) async fn produce(call: &Call<'_>, body: &Value) -> Result<Value, Erro
     let send = async { producer.send(record).await?.wait().await };
     let stored = audited(call, "produce", &[format!("topic {topic}: 1 {kind}")], send).await?;
     let mut result = json!({ "partition": stored.partition, "offset": stored.offset.0 });
-    let warnings = encoder.into_warnings();
     if !warnings.is_empty() {
         result["warnings"] = warnings.into();
     }
