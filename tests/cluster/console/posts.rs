@@ -309,7 +309,7 @@ fn actions_obey_the_acls_of_the_browsers_address_and_are_audited() {
         ("produce", json!({ "topic": "u", "key": "k" }), 400, "value must be given"),
         ("produce", json!({ "topic": "u", "value": "", "partition": 1 }), 404, "no partition 1"),
         ("produce", json!({ "topic": "absent", "value": "" }), 404, "does not exist"),
-        ("produce", json!({ "topic": "__consumer_offsets", "value": "" }), 400, "INVALID_TOPIC"),
+        ("produce", json!({ "topic": "__consumer_offsets", "value": "" }), 400, "invalid topic"),
         ("preview-offsets", json!({ "group": "g", "to": "offset", "at": 9 }), 400, "out of range"),
         (
             "reset-offsets",

@@ -19,13 +19,16 @@ use crate::limits::console::{
     RECORD_READ_MS_MAX,
 };
 use decode::RequestDecoder;
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use purlin_base::ordered::SortDyn as _;
 use purlin_base::types::NodeId;
+use purlin_client_core::cluster::TopicInfo;
 use purlin_client_core::consumer::Isolation;
+use purlin_client_core::holds::{Finder, Holds};
+use purlin_records::search::cursor;
 use purlin_security::access::{Operation, Resource};
 use read::{PageRead, PartitionRecords};
-use seek::{Seek, format_cursor};
+use seek::Seek;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -93,8 +96,11 @@ pub(super) async fn read(call: &Call<'_>, name: &str) -> Result<String, Error> {
         let limit = Duration::from_millis(RECORD_READ_MS_MAX);
         tokio::time::timeout(limit, plan.read(&session.cluster, partitions))
     });
+    let led = Vec::from_iter(by_leader.values().flatten().copied());
+    let finder = Finder::new(&session.cluster).within(&call.permissions);
+    let (results, holds) = join(join_all(reads), find_holds(finder, name, &led, isolation)).await;
     let mut runs: Vec<PartitionRecords> = Vec::new();
-    for ((leader, partitions), result) in by_leader.iter().zip(join_all(reads).await) {
+    for ((leader, partitions), result) in by_leader.iter().zip(results) {
         let cause = match result.map(|result| result.map_err(Error::from)) {
             Ok(Ok(read)) => {
                 runs.extend(read);
@@ -108,28 +114,52 @@ pub(super) async fn read(call: &Call<'_>, name: &str) -> Result<String, Error> {
     }
     runs.sort_dyn_by_key(|run| run.partition);
     let records = merge::take(&mut runs, limit, seek.is_backward());
-    respond(&seek, &runs, &records, &failed)
+    respond(&topic, &seek, &runs, &records, &failed, &holds)
+}
+
+/// The open transactions at which a read of these partitions stops.
+async fn find_holds(
+    finder: Finder<'_>,
+    topic: &str,
+    partitions: &[i32],
+    isolation: Isolation,
+) -> Holds {
+    if isolation == Isolation::ReadUncommitted {
+        return Holds::default();
+    }
+    let named = partitions.iter().map(|partition| (topic.to_owned(), *partition));
+    finder.in_partitions(&Vec::from_iter(named)).await
+}
+
+/// The partitions of a topic in which open transactions could not be looked up.
+fn unchecked(holds: &Holds) -> Vec<i32> {
+    holds.unchecked.iter().map(|(_, partition)| *partition).collect()
 }
 
 /// Builds the JSON response. `runs` has the range that was read of each partition, and `failed` has
 /// the cause for each partition that could not be read.
 fn respond(
+    topic: &TopicInfo,
     seek: &Seek,
     runs: &[PartitionRecords],
     records: &[shown::Record],
     failed: &BTreeMap<i32, String>,
+    holds: &Holds,
 ) -> Result<String, Error> {
     // In both cursors, a partition that could not be read keeps its position from the request.
-    let cursor = |position: fn(&PartitionRecords) -> i64| {
-        let mut cursor = seek.cursor().cloned().unwrap_or_default();
-        cursor.retain(|partition, _| failed.contains_key(partition));
-        cursor.extend(runs.iter().map(|run| (run.partition, position(run))));
-        format_cursor(&cursor)
+    let cursor_at = |position: fn(&PartitionRecords) -> i64| {
+        let mut offsets = seek.cursor().cloned().unwrap_or_default();
+        offsets.retain(|partition, _| failed.contains_key(partition));
+        offsets.extend(runs.iter().map(|run| (run.partition, position(run))));
+        cursor::format(&offsets)
     };
     // A request for the latest records gets only the newest page. The records between the request's
-    // `since` cursor and that page's start are counted as skipped.
+    // `since` cursor and that page's start are counted as skipped. A partition that the cursor lacks
+    // is new to the caller, and counts from its start.
     let skipped = |run: &PartitionRecords| match seek {
-        Seek::Latest(since) => since.get(&run.partition).map_or(0, |at| (run.from - at).max(0)),
+        Seek::Latest(since) if !since.is_empty() => {
+            (run.from - since.get(&run.partition).unwrap_or(&run.start)).max(0)
+        }
         _ => 0,
     };
     let partitions = runs.iter().map(|run| {
@@ -143,13 +173,17 @@ fn respond(
     let failed =
         failed.iter().map(|(partition, cause)| json!({ "partition": partition, "error": cause }));
     to_json(&json!({
+        "topic_id": topic.id.to_string(),
+        "partition_count": topic.partitions.len(),
         "records": records,
-        "before": cursor(|run| run.from),
-        "after": cursor(|run| run.to),
+        "before": cursor_at(|run| run.from),
+        "after": cursor_at(|run| run.to),
         "has_older": runs.iter().any(|run| run.from > run.start),
         "has_newer": runs.iter().any(|run| run.to < run.end),
         "skipped": runs.iter().map(skipped).sum::<i64>(),
         "partitions": partitions.collect::<Vec<_>>(),
         "failed": failed.collect::<Vec<_>>(),
+        "holds": holds.found,
+        "unchecked": unchecked(holds),
     }))
 }

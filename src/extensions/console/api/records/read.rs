@@ -3,13 +3,14 @@
 //! runs.
 
 use super::decode::RequestDecoder;
-use super::seek::{Cursor, Seek};
+use super::seek::Seek;
 use super::shown::Record;
 use crate::limits::console::NODE_WAIT_MS;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{Offset, TimestampMs};
 use purlin_client_core::consumer::{Isolation, Lookup};
 use purlin_client_core::{Cluster, Consumer, ConsumerOptions, Error, StartAt};
+use purlin_records::search::cursor::Cursor;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -137,6 +138,10 @@ impl PageRead<'_> {
                 Seek::Offset(offset) => ((*offset).clamp(start, end), end, start),
                 Seek::Time(_) => (at(&offsets_at_time, end), end, start),
                 Seek::After(cursor) => (at(cursor, start), end, start),
+                // A partition that was added after the cursor was made has only newer records.
+                Seek::Before(cursor) if cursor.range(partition..).next().is_none() => {
+                    (start, start, start)
+                }
                 Seek::Before(cursor) => (at(cursor, end), at(cursor, end), start),
                 Seek::Latest(since) => (end, end, at(since, start)),
             };

@@ -5,7 +5,6 @@
 //! search can continue from its *cursor*, which has the next offset of each unfinished partition.
 //! The cursor never moves past a match that the client was not sent.
 
-mod criteria;
 mod query;
 mod scan;
 
@@ -116,7 +115,7 @@ async fn run(
         () = report => return,
         error = login::user_deleted(host, local, caller) => Err(error),
         _ = timeout(Duration::from_millis(SEARCH_MS_MAX), preempted) => Ok("time_limit"),
-        outcome = scan.read(query, &decoding, &search_progress, lines) => outcome,
+        outcome = scan.run(query, permissions, &decoding, &search_progress, lines) => outcome,
     };
     drop((scan, turn));
     let last = json!({

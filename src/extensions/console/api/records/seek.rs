@@ -3,10 +3,7 @@
 
 use crate::error::Error;
 use crate::params::QueryParams;
-use std::collections::BTreeMap;
-
-/// An offset per partition, written `0:17,1:5`.
-pub(super) type Cursor = BTreeMap<i32, i64>;
+use purlin_records::search::cursor::{self, Cursor};
 
 /// Where a page lies.
 pub(super) enum Seek {
@@ -34,15 +31,15 @@ impl Seek {
             return Err(Error::BadRequest(format!("give only one of {}", names.join(", "))));
         }
         let number = text.parse::<i64>().ok().filter(|number| *number >= 0);
-        let cursor = "a cursor from an earlier response";
+        let a_cursor = "a cursor from an earlier response";
         let (seek, expected) = match (name, text) {
             ("offset", "latest") => return Ok(Self::Latest(Cursor::new())),
             ("offset", "earliest") => return Ok(Self::Earliest),
             ("offset", _) => (number.map(Self::Offset), "earliest, latest or an offset"),
             ("time", _) => (number.map(Self::Time), "milliseconds since 1970"),
-            ("after", _) => (parse_cursor(text).map(Self::After), cursor),
-            ("before", _) => (parse_cursor(text).map(Self::Before), cursor),
-            _ => (parse_cursor(text).map(Self::Latest), cursor),
+            ("after", _) => (cursor::parse(text).map(Self::After), a_cursor),
+            ("before", _) => (cursor::parse(text).map(Self::Before), a_cursor),
+            _ => (cursor::parse(text).map(Self::Latest), a_cursor),
         };
         seek.ok_or_else(|| Error::BadRequest(format!("{name} must be {expected}")))
     }
@@ -57,17 +54,4 @@ impl Seek {
             _ => None,
         }
     }
-}
-
-pub(super) fn parse_cursor(text: &str) -> Option<Cursor> {
-    let entry = |entry: &str| {
-        let (partition, offset) = entry.split_once(':')?;
-        Some((partition.parse().ok()?, offset.parse().ok().filter(|offset| *offset >= 0)?))
-    };
-    text.split(',').map(entry).collect()
-}
-
-pub(super) fn format_cursor(cursor: &Cursor) -> String {
-    let entries = cursor.iter().map(|(partition, offset)| format!("{partition}:{offset}"));
-    entries.collect::<Vec<_>>().join(",")
 }

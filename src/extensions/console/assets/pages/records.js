@@ -1,38 +1,44 @@
 // The record browser: seek, page, follow, and inspect.
 
-/** @import { Child, Maybe, Page, Query, Records, TopicDetail, TopicRecord, View } from '../types' */
+/** @import { Child, Command, Maybe, Page, Query, Records, TopicDetail, View } from '../types' */
+import { ApiError } from '../api.js'
 import { decodeFlag } from '../caller.js'
 import { h, update } from '../dom.js'
 import { NUMBER_FORMATS, formatFlags, formatsOf } from '../field.js'
 import { choice } from '../form.js'
-import { counted, printable, time } from '../format.js'
-import { RecordTable, placeOf } from '../record-table.js'
+import { count, counted, printable, time } from '../format.js'
+import { RecordTable } from '../record-table.js'
+import { TAIL_RECORDS_MAX, cursorOf, joined, offsetsOf } from '../tail.js'
 import { card, checkbox, empty, notice } from '../widgets.js'
 import { topicFrame } from './topics.js'
+import { holdNotice } from './transactions.js'
 
 const PAGE_RECORDS = 50
-const TAIL_RECORDS_MAX = 200
 const TAIL_PAUSE_MS = 1000
-const RETRY_PAUSE_MS = 3000
+/** How often a page that stands still asks what has become of its topic. */
+const CHECK_PAUSE_MS = 3000
 /** The server's limit. */
 const PARTITIONS_TOGETHER_MAX = 128
+/** Takes the cursor of Older or Newer out of the address. */
+const NO_CURSOR = { before: null, after: null }
 
 class Browser {
   /** @type {Maybe<number>} */
   partitionCount = null
-  /** @type {Maybe<Records>} */
+  /** The records on the screen, oldest first, and the cursors around them. @type {Maybe<Records>} */
   page = null
-  /** Oldest first. @type {TopicRecord[]} */
-  records = []
+  /** The latest response, which may be newer than `page`. @type {Maybe<Records>} */
+  latest = null
+  /** The open transactions that hide records. @type {Records['holds']} */
+  holds = []
   /** The parameters for which `page` was loaded. */
   loadedFor = ''
-  /** The cursor of an Older or Newer click. @type {Maybe<Query>} */
-  step = null
-  /** The position from which `page` was read. @type {Query} */
-  request = {}
+  /** The cursor in the address when Newer was clicked, which stays if there is nothing newer. @type {Maybe<Query>} */
+  cursorBeforeNewer = null
   /** Whether Newer found nothing. */
   isAtEnd = false
-  skipped = 0
+  /** Whether the topic was deleted and created again while the page was open. */
+  wasRecreated = false
 
   list = h('div', { class: 'records' })
   notices = h('div', { class: 'stack' })
@@ -60,7 +66,8 @@ class Browser {
     this.tailButton.onclick = () => {
       if (!this.isLive) this.from.value = ''
       this.showSeekInput('')
-      view.set({ live: !this.isLive, from: null, at: null })
+      if (this.isLive) this.stopTail()
+      else view.set({ live: true, from: null, at: null, ...NO_CURSOR })
     }
     this.showSeekInput(this.parameter('at'))
     /** @param {Event} event */
@@ -97,6 +104,20 @@ class Browser {
     return this.view.query.has('uncommitted') ? 'read_uncommitted' : null
   }
 
+  /** The parameters of the address that decide which records are shown. */
+  get wanted() {
+    return JSON.stringify([this.partition, this.isolation, this.isLive, this.position, formatFlags(this.view.query)])
+  }
+
+  /** The position in the address, as the API takes it. @returns {Query} */
+  get position() {
+    if (this.isLive) return {}
+    const cursor = ['before', 'after'].find((name) => this.parameter(name))
+    const at = this.parameter('at')
+    if (cursor) return { [cursor]: this.parameter(cursor) }
+    return { earliest: { offset: 'earliest' }, offset: { offset: at }, time: { time: at } }[this.parameter('from')] ?? {}
+  }
+
   /** @param {string} value an offset, or milliseconds since 1970 */
   showSeekInput(value) {
     const isTime = this.from.value === 'time'
@@ -110,111 +131,202 @@ class Browser {
   seek() {
     const at = this.at.hidden ? null : this.from.value === 'time' ? Math.max(0, new Date(this.at.value).getTime()) : this.at.value
     this.loadedFor = ''
-    this.view.set({ from: this.from.value, at, live: null })
+    this.view.set({ from: this.from.value, at, live: null, ...NO_CURSOR })
   }
 
   /** @param {number} partitions */
   showPartitionInput(partitions) {
+    if (partitions === this.partitionCount) return
+    this.partitionCount = partitions
     const options = () => ['', ...Array(partitions).keys()].map((value) =>
       h('option', { value, selected: String(value) === this.partition }, value === '' ? 'All partitions' : `Partition ${value}`))
     const isList = partitions <= PARTITIONS_TOGETHER_MAX
     const input = isList
       ? h('select', { 'aria-label': 'Partition' }, options())
       : h('input', { type: 'number', min: 0, max: partitions - 1, value: this.partition })
-    input.onchange = () => input.reportValidity() && this.view.set({ partition: input.value })
+    input.onchange = () => input.reportValidity() && this.view.set({ partition: input.value, ...NO_CURSOR })
     this.partitionInput.replaceChildren(isList ? input : h('label', { class: 'check' }, 'Partition', input))
   }
 
+  /**
+   * The command that prints the records on the screen. For the tail, it goes on with those that follow.
+   * @returns {Command}
+   */
   command() {
-    const at = this.parameter('at')
-    const offset = { earliest: 'earliest', offset: at, time: `@${at}` }[this.parameter('from')]
-    const range = this.isLive ? [] : offset ? ['--offset', offset, '-n', String(PAGE_RECORDS), '-e'] : ['--offset', `-${PAGE_RECORDS}`, '-e']
-    const filters = [...(this.partition ? ['-p', this.partition] : []), ...(this.isolation ? ['--read-uncommitted'] : [])]
-    const isDecoded = this.records.some(({ key, value }) => key?.schema || value?.schema)
-    return [['consume'], [this.topic], [...(isDecoded ? decodeFlag() : []), ...formatFlags(this.view.query), ...filters, ...range, '-o', 'jsonl']]
+    const records = this.page?.records ?? []
+    const isDecoded = records.some(({ key, value }) => key?.schema || value?.schema)
+    const flags = [...(isDecoded || records.length === 0 ? decodeFlag() : []), ...formatFlags(this.view.query), ...this.rangeFlags()]
+    return [['consume'], [this.topic], [...flags, ...(this.isolation ? ['--read-uncommitted'] : []), '-o', 'jsonl']]
+  }
+
+  rangeFlags() {
+    const partitionFlag = this.partition ? ['-p', this.partition] : []
+    const { records = [], after = '' } = this.page ?? {}
+    const ends = offsetsOf(after)
+    if (ends.size === 0) return [...partitionFlag, ...(this.isLive ? [] : ['-n', String(PAGE_RECORDS), '-e'])]
+    // The tail needs every partition. A page needs only those that have a record on it.
+    const firsts = new Map(this.isLive || records.length === 0 ? ends : [])
+    for (const { partition, offset } of [...records].reverse()) firsts.set(partition, offset)
+    const lasts = new Map([...ends].filter(([partition]) => firsts.has(partition)))
+    const isOnePartition = firsts.size === 1 && (this.partition !== '' || this.partitionCount === 1)
+    const written = (/** @type {Map<number, number>} */ offsets) => (isOnePartition ? [...offsets.values()].join() : cursorOf(offsets))
+    return [...(isOnePartition ? partitionFlag : []), '--offset', written(firsts), ...(this.isLive ? [] : ['--until', written(lasts)])]
   }
 
   /**
+   * Requests records, and notes what the response says about the topic.
    * @param {Query} query
    * @returns {Promise<Records>}
    */
-  fetch(query) {
-    return this.view.get(`topics/${this.topic}/records`, { partition: this.partition, isolation: this.isolation, limit: PAGE_RECORDS, ...formatsOf(this.view.query), ...query })
+  async fetch(query) {
+    /** @type {Records} */
+    const page = await this.view.get(`topics/${this.topic}/records`, { partition: this.partition, isolation: this.isolation, limit: PAGE_RECORDS, ...formatsOf(this.view.query), ...query })
+    // A topic that is written in transactions nearly always has a young one open. Only a new page names that, so that
+    // the notice does not come and go.
+    const isNewPage = !this.isLive && this.wanted !== this.loadedFor
+    this.holds = page.holds.filter((hold) => isNewPage || !hold.ordinary)
+    this.latest = page
+    this.showPartitionInput(page.partition_count)
+    return page
+  }
+
+  async countPartitions() {
+    /** @type {TopicDetail} */
+    const { topic } = await this.view.get(`topics/${this.topic}`, { limit: 1 })
+    this.showPartitionInput(topic.partitions)
   }
 
   async load() {
     this.tailButton.ariaPressed = String(this.isLive)
-    if (this.partitionCount === null) {
-      /** @type {TopicDetail} */
-      const { topic } = await this.view.get(`topics/${this.topic}`, { limit: 1 })
-      this.showPartitionInput((this.partitionCount = topic.partitions))
+    if (this.partitionCount === null) await this.countPartitions()
+    const { partition } = this
+    try {
+      await this.refresh()
+    } catch (error) {
+      // The topic may have gained more partitions than can be read together.
+      if (error instanceof ApiError && error.code === 'bad_request') await this.countPartitions()
+      if (partition === this.partition) throw error
+      await this.refresh()
     }
-    const wanted = [this.partition, this.isolation, this.parameter('from'), this.parameter('at'), formatFlags(this.view.query)].join()
-    const isSame = wanted === this.loadedFor && this.page !== null
-    const wasLive = this.list.classList.contains('live')
-    if (isSame && this.isLive && wasLive) await this.follow()
-    // Stopping the tail keeps what is on the screen.
-    else if (!isSame || this.isLive || this.step) {
-      const at = this.parameter('at')
-      const start = { earliest: { offset: 'earliest' }, offset: { offset: at }, time: { time: at } }[this.parameter('from')]
-      const step = isSame && !this.isLive ? this.step : null
-      const page = await this.fetch(step ?? start ?? {})
-      this.isAtEnd = Boolean(step?.after) && page.records.length === 0 && !page.has_newer
-      if (!this.isAtEnd) this.replace(page, step ?? start ?? {})
-    } else if (this.hasGaps && this.table.expanded.size === 0) this.replace(await this.fetch(this.request), this.request)
-    this.loadedFor = wanted
-    this.step = null
     this.list.classList.toggle('live', this.isLive)
     this.show()
   }
 
-  /**
-   * @param {Records} page
-   * @param {Query} request
-   */
-  replace(page, request) {
-    this.request = request
+  /** Brings `page` up to date with the address and the topic. */
+  async refresh() {
+    const { page: shown, wanted } = this
+    const isReadAgain = wanted !== this.loadedFor || (!this.isLive && this.hasGaps && this.table.expanded.size === 0)
+    if (!shown) return this.replace(await this.fetch(this.position))
+    // New rows would push an open record away.
+    const isFollowing = this.isLive && this.table.expanded.size === 0
+    // A request from beyond the end reads no records, and still says how the topic stands.
+    const query = isReadAgain ? this.position : isFollowing ? { since: shown.after, limit: TAIL_RECORDS_MAX } : { offset: Number.MAX_SAFE_INTEGER }
+    const page = await this.fetch(query)
+    const { cursorBeforeNewer } = this
+    this.cursorBeforeNewer = null
+    if (page.topic_id !== shown.topic_id) await this.startOver()
+    else if (cursorBeforeNewer && query.after && page.records.length === 0 && !page.has_newer && page.failed.length === 0) {
+      this.isAtEnd = true
+      this.keepPage(cursorBeforeNewer)
+    } else if (isReadAgain) this.replace(page)
+    else if (isFollowing) this.page = joined(shown, page)
+  }
+
+  /** Shows a topic that was created again, in which the old offsets mean nothing. */
+  async startOver() {
+    this.wasRecreated = true
+    // Every record of the new topic is new to the tail.
+    this.replace(await this.fetch(this.isLive ? { since: '0:0', limit: TAIL_RECORDS_MAX } : {}))
+    this.from.value = ''
+    this.showSeekInput('')
+    this.keepPage({ from: null, at: null, ...NO_CURSOR })
+  }
+
+  /** @param {Records} page */
+  replace(page) {
     this.page = page
-    this.records = page.records
-    this.skipped = 0
+    this.loadedFor = this.wanted
+    this.isAtEnd = false
     this.table.expanded.clear()
   }
 
-  async follow() {
-    // New rows would push an open record away.
-    if (this.table.expanded.size > 0) return
-    const page = await this.fetch({ since: this.page?.after })
-    this.records = [...this.records, ...page.records].slice(-TAIL_RECORDS_MAX)
-    this.skipped += page.skipped
-    // Older continues before the first record on the screen, in each partition.
-    const firsts = new Map(page.before.split(',').map((entry) => [entry.split(':')[0], entry]))
-    for (const record of [...this.records].reverse()) firsts.set(String(record.partition), placeOf(record))
-    const before = [...firsts.values()].join()
-    const hasOlder = page.partitions.some((one) => !firsts.get(String(one.partition))?.endsWith(`:${one.start_offset}`))
-    this.page = { ...page, before, has_older: hasOlder }
+  /**
+   * Changes the address so that it describes the records on the screen, which stay.
+   * @param {Query} changes
+   */
+  keepPage(changes) {
+    this.view.set(changes)
+    this.loadedFor = this.wanted
+    this.show()
+  }
+
+  stopTail() {
+    if (this.page && this.wanted === this.loadedFor) this.keepPage({ live: null, before: this.page.after, after: null })
+    else this.view.set({ live: null })
+  }
+
+  /** Has the next load read the page again, since an action may have added records. */
+  forget() {
+    if (!this.isLive) this.loadedFor = ''
+  }
+
+  /**
+   * Explains why the page does not begin at the offset in its address, which a link may have named.
+   * @param {Records} page
+   */
+  absentOffsetNotice({ partitions, records }) {
+    const offset = Number(this.position.offset)
+    if (partitions.length !== 1 || Number.isNaN(offset) || records[0]?.offset === offset) return null
+    const [{ partition, start_offset: start, end_offset: end }] = partitions
+    // The end is where the next record will be.
+    if (offset >= end) return null
+    const [what, why] = offset < start ? ['was deleted', `The partition now starts at offset ${count(start)}.`]
+      : ['holds no record that can be shown', 'It was compacted away or aborted, or marks the end of a transaction.']
+    return notice('warn', h('strong', {}, `Offset ${count(offset)} of partition ${partition} ${what}. `), why, records.length > 0 && ' The records below are later ones.')
+  }
+
+  /** @param {Records} page */
+  showNotices(page) {
+    const { failed, partitions, skipped } = page
+    // The other notices cover partitions that failed or are read-only.
+    const unchecked = this.latest?.partitions.filter((one) => !one.read_only && this.latest?.unchecked.includes(one.partition)) ?? []
+    update(this.notices,
+      this.wasRecreated && notice('warn', h('strong', {}, 'This topic was deleted and created again. '), 'The records below are those of the new topic.'),
+      failed.length > 0 && notice('warn', h('strong', {}, `${counted(failed.length, 'partition')} could not be read. `),
+        `Partition ${failed[0].partition}: ${printable(failed[0].error)}.`),
+      partitions.some((one) => one.read_only) && notice('warn', h('strong', {}, 'Read from a replica without a quorum. '), 'Newer records may exist.'),
+      skipped > 0 && notice('warn', h('strong', {}, `The tail skipped ${counted(skipped, 'offset')} to keep up. `),
+        this.isLive ? 'To see them, stop it and click Older.' : 'Older leads to them.'),
+      holdNotice(this.holds),
+      unchecked.length > 0 && notice('warn', h('strong', {}, `Open transactions could not be looked up in ${counted(unchecked.length, 'partition')}. `), 'One may hold records back.'),
+      this.absentOffsetNotice(page))
   }
 
   show() {
     if (!this.page) return
-    const { failed, partitions, before, after, has_older: hasOlder } = this.page
-    update(this.notices,
-      failed.length > 0 && notice('warn', h('strong', {}, `${counted(failed.length, 'partition')} could not be read. `),
-        `Partition ${failed[0].partition}: ${printable(failed[0].error)}.`),
-      partitions.some((one) => one.read_only) && notice('warn', h('strong', {}, 'Read from a replica without a quorum. '), 'Newer records may exist.'))
+    this.showNotices(this.page)
+    const { before, after, has_older: hasOlder } = this.page
     const isNewestFirst = !this.parameter('from')
-    const records = isNewestFirst ? [...this.records].reverse() : this.records
-    /** @type {(label: string, isPossible: boolean, step: Query) => Child} */
-    const button = (label, isPossible, step) => h('button', { disabled: !isPossible, onclick: () => {
-      this.step = step
-      this.view.set({})
-    } }, label)
-    const state = !this.isLive ? `${counted(records.length, 'record')}, ${isNewestFirst ? 'newest' : 'oldest'} first${this.isAtEnd ? '. There are no newer ones yet.' : ''}`
-      : this.table.expanded.size > 0 ? 'Paused while a record is open'
-      : `Following new records${this.skipped ? `; skipped ${counted(this.skipped, 'offset')} to keep up` : ''}`
+    const records = isNewestFirst ? [...this.page.records].reverse() : this.page.records
+    const ends = offsetsOf(after)
+    const hasNewer = this.latest?.partitions.some((one) => one.end_offset > (ends.get(one.partition) ?? one.start_offset))
+    const older = () => this.view.set({ before, after: null })
+    const newer = () => {
+      this.cursorBeforeNewer = { before: this.parameter('before'), after: this.parameter('after') }
+      // An empty page has the same cursor at both ends, so the address may not change.
+      this.loadedFor = ''
+      this.view.set({ before: null, after })
+    }
+    /** @type {(label: string, isPossible: boolean, onclick: () => void) => Child} */
+    const button = (label, isPossible, onclick) => h('button', { disabled: !isPossible, onclick }, label)
+    const state = !this.isLive ? `${counted(records.length, 'record')}, ${isNewestFirst ? 'newest' : 'oldest'} first${this.isAtEnd && !hasNewer ? '. There are no newer ones yet.' : ''}`
+      : this.table.expanded.size > 0 ? 'Paused while a record is open' : 'Following new records'
+    const none = this.holds.length > 0 ? 'No records before the open transaction'
+      : this.isLive ? 'Waiting for records' : hasNewer ? 'There are newer records' : hasOlder ? 'No records after this position' : 'No records here'
     update(this.list,
       h('div', { class: 'pager' }, h('span', {}, state),
-        !this.isLive && h('div', { class: 'tools' }, button('Older', hasOlder, { before }), button('Newer', after !== '', { after }))),
-      records.length > 0 ? this.table.render(records) : empty(this.isLive ? 'Waiting for records' : hasOlder ? 'No records after this position' : 'No records here'))
+        !this.isLive && h('div', { class: 'tools' }, button('Older', hasOlder, older), button('Newer', after !== '', newer))),
+      records.length > 0 ? this.table.render(records) : empty(none))
   }
 }
 
@@ -231,7 +343,7 @@ export function recordsPage(view, topic) {
     command: () => browser.command(),
     body: [tabs, browser.notices, card(null, browser.form, browser.list)],
     load: () => browser.load(),
-    forget: () => (browser.loadedFor = browser.isLive ? browser.loadedFor : ''),
-    pause: () => (browser.isLive ? TAIL_PAUSE_MS : browser.hasGaps ? RETRY_PAUSE_MS : null),
+    forget: () => browser.forget(),
+    pause: () => (browser.isLive ? TAIL_PAUSE_MS : CHECK_PAUSE_MS),
   }
 }

@@ -1,6 +1,6 @@
 // Searches a topic on the node, and shows matches and progress as they come.
 
-/** @import { Command, Maybe, Page, SearchLine, SearchProgress, TopicDetail, TopicRecord, View } from '../types' */
+/** @import { Command, Maybe, Page, SearchLine, SearchProgress, TopicRecord, View } from '../types' */
 import { ApiError, stream } from '../api.js'
 import { decodeFlag, option } from '../caller.js'
 import { h, update } from '../dom.js'
@@ -8,47 +8,39 @@ import { NUMBER_FORMATS, formatFlags, formatsOf } from '../field.js'
 import { choice, labelled, numberOf, textInput, tick, timeOf } from '../form.js'
 import { count, counted, printable, sentence, time } from '../format.js'
 import { RecordTable, placeOf } from '../record-table.js'
+import { offsetsOf } from '../tail.js'
 import { empty, meter, notice } from '../widgets.js'
 import { topicFrame } from './topics.js'
+import { holdNotice } from './transactions.js'
 
 /** Matches after which a search stops, until the user continues it. */
 const MATCHES_PER_REQUEST = 100
 const MATCHES_SHOWN_MAX = 1000
+const PARTITIONS_LISTED_MAX = 10
+/** The fields of a search. The API and the flags of `purlin consume` have the same names. */
 const CRITERIA = ['text', 'key', 'header', 'filter']
 
 /** @type {Record<string, string>} */
 const STATES = {
-  running: 'Searching', complete: 'Done', cancelled: 'Cancelled', failed: 'Failed',
+  running: 'Searching', complete: 'Done', incomplete: 'Incomplete', cancelled: 'Cancelled', failed: 'Failed',
   limit: 'Paused at the limit of matches', time_limit: 'Paused at the time limit',
 }
 
 /**
- * Text as the jq filter sees it in a record.
- * @param {string} text
+ * An end of the range in the address, as `purlin consume` takes it.
+ * @param {URLSearchParams} query
+ * @param {string} name
  */
-function literal(text) {
-  try {
-    JSON.parse(text)
-    return text
-  } catch {
-    return JSON.stringify(text)
-  }
+function boundOf(query, name) {
+  const value = query.get(name)
+  if (value === null || query.get('range') !== 'time') return value
+  return `@${new Date(Number(value)).toJSON() ?? value}`
 }
 
-/**
- * All criteria as one jq filter.
- * @param {URLSearchParams} query
- */
-function asFilter(query) {
-  const [text, key, header, filter] = CRITERIA.map((name) => query.get(name))
-  const [name, ...value] = header?.split('=') ?? []
-  const lowerCase = JSON.stringify(text?.replace(/[A-Z]/g, (letter) => letter.toLowerCase()))
-  const tests = [
-    key && `.key == ${literal(key)}`,
-    header && (value.length > 0 ? `.headers[${JSON.stringify(name)}] == ${literal(value.join('='))}` : `(.headers | has(${JSON.stringify(name)}))`),
-    text && `any(.key, .value, .headers[] | values; tostring | ascii_downcase | contains(${lowerCase}))`,
-  ].filter(Boolean)
-  return tests.length > 0 && filter ? `select(${tests.join(' and ')}) | ${filter}` : filter || tests.join(' and ')
+/** @param {number[]} partitions */
+function listed(partitions) {
+  const more = partitions.length - PARTITIONS_LISTED_MAX
+  return `${partitions.length === 1 ? 'Partition' : 'Partitions'} ${partitions.slice(0, PARTITIONS_LISTED_MAX).join(', ')}${more > 0 ? ` and ${count(more)} more` : ''}`
 }
 
 class Search {
@@ -62,6 +54,10 @@ class Search {
   earlier = { searched: 0, failed: 0, undecoded: 0, dropped: 0, firstFailure: /** @type {Maybe<string>} */ (null), firstUndecoded: /** @type {Maybe<string>} */ (null), warning: /** @type {Maybe<string>} */ (null) }
   /** @type {Maybe<{ message: string, next: string, code: string }>} */
   error = null
+  /** The open transactions that hide records, in all requests so far. @type {NonNullable<SearchProgress['holds']>} */
+  holds = []
+  /** The partitions in which those could not be looked up. @type {number[]} */
+  unchecked = []
   running = new AbortController()
   isDue = false
   isLoaded = false
@@ -83,7 +79,7 @@ class Search {
     const [text, key, header, filter] = CRITERIA.map((name, index) => textInput({ value: query.get(name), placeholder: hints[index] }))
     text.maxLength = 256
     filter.classList.add('mono')
-    this.partition = textInput({ type: 'number', min: 0, placeholder: 'All', value: query.get('partition') })
+    const partition = textInput({ type: 'number', min: 0, placeholder: 'All', value: query.get('partition') })
     const range = choice([['', 'Whole topic'], ['time', 'By time'], ['offset', 'By offset']], query.get('range'))
     const bounds = [textInput({ min: 0, placeholder: 'The start' }), textInput({ min: 0, placeholder: 'The end' })]
     const boundFields = [labelled('From', bounds[0]), labelled('Before', bounds[1])]
@@ -105,14 +101,14 @@ class Search {
       this.isDue = true
       view.set({
         text: text.value, key: key.value, header: header.value, filter: filter.value.trim(), key_format: formats[0].value, value_format: formats[1].value,
-        partition: this.partition.value, range: range.value, from, until, uncommitted: uncommitted.input.checked,
+        partition: partition.value, range: range.value, from, until, uncommitted: uncommitted.input.checked,
       })
     }
     this.form = h('form', { class: 'criteria', onsubmit },
       h('div', { class: 'side' }, labelled('Text', text), labelled('Key', key), labelled('Header', header)),
       labelled('jq filter', filter, 'Sees .key, .value, .headers, .partition, .offset and .timestamp, with JSON parsed. A record must match every field that you fill in.'),
       h('div', { class: 'side range' }, labelled('Keys as', formats[0]), labelled('Values as', formats[1]),
-        labelled('Partition', this.partition), labelled('Range', range), boundFields),
+        labelled('Partition', partition), labelled('Range', range), boundFields),
       h('div', { class: 'tools' }, h('button', { type: 'submit', class: 'primary' }, 'Search'), uncommitted.element))
     this.isDue = query.size > 0
   }
@@ -120,24 +116,25 @@ class Search {
   /** @returns {Command} */
   command() {
     const { query } = this.view
-    const [from, until] = ['from', 'until'].map((name) => query.has(name) ? `${query.get('range') === 'time' ? '@' : ''}${query.get(name)}` : null)
+    const before = boundOf(query, 'until')
     return [['consume'], [this.topic], [
-      ...decodeFlag(), ...formatFlags(query), ...option('--filter', asFilter(query)), ...option('-p', query.get('partition')), ...option('--offset', from),
-      ...(until ? option('--until', until) : ['-e']), ...(query.has('uncommitted') ? ['--read-uncommitted'] : []), '-o', 'jsonl',
+      ...decodeFlag(), ...formatFlags(query), ...CRITERIA.flatMap((name) => option(`--${name}`, query.get(name))), ...option('-p', query.get('partition')),
+      ...option('--since', boundOf(query, 'from')), ...(before ? option('--before', before) : ['-e']), ...(query.has('uncommitted') ? ['--read-uncommitted'] : []), '-o', 'jsonl',
     ]]
   }
 
   async load() {
     if (!this.isLoaded) {
-      /** @type {TopicDetail} */
-      const { topic } = await this.view.get(`topics/${this.topic}`, { limit: 1 })
-      this.partition.max = String(topic.partitions - 1)
+      // This fails if the topic is unknown.
+      await this.view.get(`topics/${this.topic}`, { limit: 1 })
       this.isLoaded = true
     }
     if (this.isDue) {
       this.isDue = false
       this.records = []
       this.progress = null
+      this.holds = []
+      this.unchecked = []
       this.earlier = { searched: 0, failed: 0, undecoded: 0, dropped: 0, firstFailure: null, firstUndecoded: null, warning: null }
       this.table.expanded.clear()
       this.run()
@@ -159,10 +156,21 @@ class Search {
     }
     // A cancelled search may have sent matches after its last cursor.
     const known = new Set(this.records.map(placeOf))
+    // A continued search reports only on the partitions that it resumes.
+    const resumed = offsetsOf(before?.after ?? '')
+    const finishedHolds = this.holds.filter((hold) => !resumed.has(hold.partition))
+    const finishedUnchecked = this.unchecked.filter((partition) => !resumed.has(partition))
     this.state = 'running'
     this.error = null
     try {
       for await (const line of /** @type {AsyncIterable<SearchLine>} */ (stream(`topics/${this.topic}/search`, request, AbortSignal.any([closed, running.signal])))) {
+        if (line.progress && before && line.progress.topic_id !== before.topic_id) {
+          throw new ApiError({ code: 'conflict', message: 'the topic was deleted and created again', next: '' })
+        }
+        if (line.progress?.holds) {
+          this.holds = [...finishedHolds, ...line.progress.holds]
+          this.unchecked = [...finishedUnchecked, ...line.progress.unchecked]
+        }
         if (line.record && !known.has(placeOf(line.record))) this.records.push(line.record)
         earlier.dropped += this.records.splice(0, this.records.length - MATCHES_SHOWN_MAX).length
         if (line.progress && before && this.progress === before) {
@@ -181,6 +189,7 @@ class Search {
     } catch (error) {
       if (running.signal.aborted || closed.aborted) return
       if (!(error instanceof ApiError)) throw error
+      running.abort()
       this.state = 'failed'
       this.error = error
     }
@@ -200,16 +209,22 @@ class Search {
     const undecoded = earlier.undecoded + (progress?.undecoded ?? 0)
     const warning = earlier.warning ?? progress?.warning
     const unavailable = progress?.unavailable ?? []
+    const unfinished = [...offsetsOf(progress?.after ?? '').keys()]
+    // The matches and the cursor belong to a topic that no longer exists.
+    const isVoid = error?.code === 'conflict'
     update(this.notices,
-      error && h('div', { role: 'alert' }, notice('bad', h('strong', {}, `${sentence(printable(error.message))}. `), error.code !== 'bad_request' && error.next)),
+      error && h('div', { role: 'alert' }, notice('bad', h('strong', {}, `${sentence(printable(error.message))}. `),
+        isVoid ? 'Search again.' : [unfinished.length > 0 && `${listed(unfinished)} could not be searched to the end. `, error.code !== 'bad_request' && error.next])),
+      holdNotice(this.holds),
+      this.unchecked.length > 0 && !progress?.read_only && notice('warn', h('strong', {}, `Open transactions could not be looked up in ${counted(this.unchecked.length, 'partition')}. `), 'One may hold records back.'),
       failed > 0 && notice('warn', h('strong', {}, `Skipped ${counted(failed, 'record')} that made the filter fail. `),
         `The first is ${printable(earlier.firstFailure ?? progress?.first_failure ?? '')}.`),
       warning && notice('warn', h('strong', {}, 'The filter takes a number for text. '), `In ${printable(warning)}.`),
       undecoded > 0 && notice('warn', h('strong', {}, `${counted(undecoded, 'record')} could not be decoded, so matches may be missing. `),
         `The first is ${printable(earlier.firstUndecoded ?? progress?.first_undecoded ?? '')}.`),
-      unavailable.length > 0 && notice('warn', h('strong', {}, `${counted(unavailable.length, 'partition')} could not be searched. `), `Partition ${unavailable[0]} has no leader.`),
+      unavailable.length > 0 && notice('warn', h('strong', {}, `${counted(unavailable.length, 'partition')} could not be searched. `), `${listed(unavailable)} ${unavailable.length === 1 ? 'has' : 'have'} no leader. Continue tries again.`),
       progress?.read_only && notice('warn', h('strong', {}, 'Read from a replica without a quorum. '), 'Newer records may exist.'))
-    if (!state || (error && !progress)) return update(this.list)
+    if (!state || isVoid || (error && !progress)) return update(this.list)
     const [searched, total] = [progress?.searched ?? 0, progress?.total ?? 0].map((one) => one + earlier.searched)
     const matches = records.length + earlier.dropped
     const isOver = state !== 'running' && !progress?.after && state !== 'cancelled'
@@ -222,10 +237,12 @@ class Search {
     const shown = state === 'running' ? records : [...records].sort((a, b) => a.timestamp - b.timestamp)
     update(this.list,
       h('div', { class: 'pager' },
-        h('span', { class: 'progress' }, h('strong', {}, STATES[isOver && !error ? 'complete' : state]), meter(total > 0 ? searched / total : Number(isOver)),
-          h('span', {}, summary, earlier.dropped > 0 && `; the last ${count(records.length)} are shown`)),
+        h('span', { class: 'progress' }, h('strong', {}, STATES[isOver && !error ? 'complete' : state === 'complete' ? 'incomplete' : state]), meter(total > 0 ? searched / total : Number(isOver)),
+          h('span', {}, summary, earlier.dropped > 0 && `; the last ${count(records.length)} are shown`,
+            this.holds.length > 0 && '; the records that an open transaction holds back were not searched',
+            !isOver && progress?.past_range && '; past the range, where only records with timestamps out of order can match')),
         h('div', { class: 'tools' }, button)),
-      records.length > 0 ? this.table.render(shown) : empty(!isOver ? 'No match so far' : undecoded > 0 ? 'No match among the decoded records' : 'No record matches'))
+      records.length > 0 ? this.table.render(shown) : empty(!isOver ? 'No match so far' : undecoded > 0 ? 'No match among the decoded records' : this.holds.length > 0 ? 'No record matches before the open transaction' : 'No record matches'))
   }
 }
 

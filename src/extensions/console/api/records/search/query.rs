@@ -1,14 +1,13 @@
 //! Parses the JSON body of a record search in the web console.
 
-use super::criteria::Criteria;
 use crate::api::records::decode;
-use crate::api::records::seek::{Cursor, parse_cursor};
 use crate::error::Error;
 use crate::fields::Fields;
 use crate::limits::console::{PAGE_ROWS_DEFAULT, PAGE_ROWS_MAX};
 use purlin_base::types::{Offset, TimestampMs};
-use purlin_client_core::StartAt;
 use purlin_client_core::consumer::Isolation;
+use purlin_records::search::cursor::{self, Cursor};
+use purlin_records::search::{Bound, Criteria, Range, Terms};
 use purlin_records::typed::NumberFormats;
 use serde_json::Value;
 
@@ -21,9 +20,8 @@ pub(super) struct Query {
     /// A jq program that a record must also satisfy.
     pub(super) filter: Option<String>,
     pub(super) partition: Option<i32>,
-    pub(super) from: StartAt,
-    /// The offset or time at which the search ends.
-    pub(super) until: Option<StartAt>,
+    /// The offsets or times that a record must lie in.
+    pub(super) range: Range,
     /// The offset in each partition at which an earlier search stopped, and this one continues.
     pub(super) after: Option<Cursor>,
     pub(super) isolation: Isolation,
@@ -53,23 +51,31 @@ impl Query {
         let bad = |message: &str| Error::BadRequest(message.to_owned());
         let bound =
             |offset: &str, time: &str| match (fields.position(offset)?, fields.position(time)?) {
-                (None, time) => Ok(time.map(|ms| StartAt::Timestamp(TimestampMs(ms)))),
-                (Some(offset), None) => Ok(Some(StartAt::Offset(Offset(offset)))),
+                (None, time) => Ok(time.map(|ms| Bound::Time(TimestampMs(ms)))),
+                (Some(offset), None) => Ok(Some(Bound::Offset(Offset(offset)))),
                 _ => Err(bad(&format!("give only one of {offset}, {time}"))),
             };
-        let cursor =
-            |text| parse_cursor(text).ok_or_else(|| bad("after must be a cursor from a search"));
+        let resume_at =
+            |text| cursor::parse(text).ok_or_else(|| bad("after must be a cursor from a search"));
         let limit = fields.number("limit", 1..=PAGE_ROWS_MAX as i64)?;
         let formats = decode::formats(fields.text("key_format")?, fields.text("value_format")?)?;
+        let terms = Terms {
+            text: fields.text("text")?,
+            key: fields.text("key")?,
+            header: fields.text("header")?,
+        };
         Ok(Self {
             formats,
             topic: topic.to_owned(),
-            criteria: Criteria::parse(fields, formats.key)?,
+            criteria: Criteria::new(terms, formats.key)
+                .map_err(|invalid| bad(&invalid.to_string()))?,
             filter: fields.text("filter")?.map(str::to_owned),
             partition: fields.int("partition", 0)?,
-            from: bound("from_offset", "from_time")?.unwrap_or(StartAt::Earliest),
-            until: bound("until_offset", "until_time")?,
-            after: fields.data("after")?.map(cursor).transpose()?,
+            range: Range {
+                since: bound("from_offset", "from_time")?,
+                before: bound("until_offset", "until_time")?,
+            },
+            after: fields.data("after")?.map(resume_at).transpose()?,
             isolation: match fields.text("isolation")? {
                 None | Some("read_committed") => Isolation::ReadCommitted,
                 Some("read_uncommitted") => Isolation::ReadUncommitted,

@@ -1,29 +1,35 @@
 //! Runs the web console's search for records: reads them, sends the matches, and tracks the
 //! progress.
 
-use super::criteria::Criteria;
 use super::query::Query;
 use crate::api::records::decode::RequestDecoder;
-use crate::api::records::seek::{Cursor, format_cursor};
-use crate::api::records::shown;
+use crate::api::records::{find_holds, shown, unchecked};
 use crate::error::Error;
 use crate::limits::console as limits;
-use purlin_base::types::Offset;
+use crate::login::Permissions;
+use purlin_base::types::{Offset, TopicId};
 use purlin_client_core::consumer::{ConsumerRecord, Lookup};
+use purlin_client_core::holds::{Finder, Holds};
 use purlin_client_core::{Cluster, Consumer, ConsumerOptions, StartAt};
 use purlin_records::jq::{self, Filter};
 use purlin_records::limits::jq::CHUNK_BYTES;
+use purlin_records::search::cursor::{self, Cursor};
+use purlin_records::search::{Bound, Criteria};
 use purlin_records::typed::Numbers;
 use serde_json::{Value, json};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::mpsc;
+use tokio::time::sleep;
 
 /// Milliseconds for which a search waits for a partition, as during a failover.
 const SEARCH_STALL_MS_MAX: u64 = 20_000;
 /// The most bytes in one fetch of a search.
 const SEARCH_FETCH_BYTES: usize = 4 * 1024 * 1024;
+/// How often a search checks that the name of its topic still belongs to the same one.
+const TOPIC_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The lines of a response. Only the first item may be an error.
 pub(super) type Lines = mpsc::Sender<Result<String, Error>>;
@@ -39,11 +45,18 @@ struct PartitionProgress {
     from: i64,
     next: i64,
     end: i64,
+    /// The first record that has reached the end of a range of times, or else `end`. A later record
+    /// is in the range only if its timestamp is out of order.
+    range_end: i64,
 }
 
 /// The progress of a search.
 #[derive(Default)]
 pub(super) struct SearchProgress {
+    /// The id of the topic, to which the cursor belongs.
+    topic_id: String,
+    /// The open transactions that hide records from the search, once they are known.
+    holds: Option<Holds>,
     /// The offsets to search, by partition.
     by_partition: BTreeMap<i32, PartitionProgress>,
     /// Partitions without a leader, with the offset at which a later search resumes.
@@ -73,6 +86,9 @@ impl SearchProgress {
 
     pub(super) fn to_json(&self) -> Value {
         let unfinished = self.by_partition.iter().filter(|(_, offsets)| offsets.next < offsets.end);
+        let has_passed = |offsets: &PartitionProgress| offsets.next >= offsets.range_end;
+        let is_past_range =
+            unfinished.clone().next().is_some() && self.by_partition.values().all(has_passed);
         let mut after = self.unavailable.clone();
         after.extend(unfinished.map(|(partition, offsets)| (*partition, offsets.next)));
         json!({
@@ -86,13 +102,19 @@ impl SearchProgress {
             "first_undecoded": self.first_undecoded,
             "unavailable": self.unavailable.keys().collect::<Vec<_>>(),
             "read_only": self.is_read_only,
-            "after": (!after.is_empty()).then(|| format_cursor(&after)),
+            "after": (!after.is_empty()).then(|| cursor::format(&after)),
+            "topic_id": self.topic_id,
+            "holds": self.holds.as_ref().map(|holds| &holds.found),
+            "unchecked": self.holds.as_ref().map(unchecked).unwrap_or_default(),
+            "past_range": is_past_range,
         })
     }
 }
 
 /// A search's consumer, with its jq filter if it has one.
 pub(super) struct Scan {
+    cluster: Arc<Cluster>,
+    topic_id: TopicId,
     consumer: Consumer,
     filter: Option<Filter>,
 }
@@ -115,7 +137,9 @@ impl Scan {
             (None, None) => (0..).take(info.partitions.len()).collect(),
         };
         let resumed = |partition: i32| query.after.as_ref().map_or(0, |after| after[&partition]);
-        let mut search_progress = SearchProgress::default();
+        let topic_id = info.id;
+        let mut search_progress =
+            SearchProgress { topic_id: topic_id.to_string(), ..SearchProgress::default() };
         let mut led_partitions = Vec::new();
         for partition in chosen {
             match info.partition(partition).map(|metadata| metadata.leader) {
@@ -138,32 +162,65 @@ impl Scan {
         };
         let mut consumer = Consumer::new(Arc::clone(&cluster), options);
         if led_partitions.is_empty() {
-            return Ok((Self { consumer, filter }, search_progress));
+            return Ok((Self { cluster, topic_id, consumer, filter }, search_progress));
         }
-        // A start offset is applied below as a lower bound, so that it is no error if it lies
-        // outside some partitions.
-        let (start, min_offset) = match query.from {
-            StartAt::Offset(offset) => (StartAt::Earliest, offset.0),
-            start => (start, 0),
-        };
-        consumer.assign(topic, &led_partitions, start).await?;
+        let range = query.range;
+        consumer.assign(topic, &led_partitions, range.start()).await?;
         let lookup = Lookup { cluster: &cluster, topic, isolation, accepts_read_only: true };
-        let ends = lookup.ends_before(&led_partitions, query.until).await?;
+        let ends = lookup.ends_before(&led_partitions, range.stop()).await?;
+        let range_ends = match range.before {
+            Some(time @ Bound::Time(_)) => lookup.resolve(&led_partitions, time.into()).await?,
+            _ => BTreeMap::new(),
+        };
         for at in consumer.progress() {
             let Some(end) = ends.get(&at.partition) else { continue };
-            let from = at.position.0.max(min_offset).max(resumed(at.partition)).min(end.offset.0);
+            let first = at.position.max(range.first_offset());
+            let from = first.0.max(resumed(at.partition)).min(end.offset.0);
             consumer.seek(&at.topic, at.partition, Offset(from));
             consumer.stop_at(topic, at.partition, end.offset);
             search_progress.is_read_only |= end.is_provisional;
+            let end = end.offset.0;
+            let range_end = range_ends.get(&at.partition).map_or(end, |offset| offset.0.min(end));
             search_progress
                 .by_partition
-                .insert(at.partition, PartitionProgress { from, next: from, end: end.offset.0 });
+                .insert(at.partition, PartitionProgress { from, next: from, end, range_end });
         }
-        Ok((Self { consumer, filter }, search_progress))
+        Ok((Self { cluster, topic_id, consumer, filter }, search_progress))
     }
 
-    /// Searches the range, and returns why the search ended.
-    pub(super) async fn read(
+    /// Searches the range, and returns why the search ended. Open transactions are looked up
+    /// meanwhile, so that they delay no match.
+    pub(super) async fn run(
+        &mut self,
+        query: &Query,
+        permissions: &Permissions,
+        decoding: &RequestDecoder<'_>,
+        search_progress: &RefCell<SearchProgress>,
+        lines: &Lines,
+    ) -> Result<&'static str, Error> {
+        let cluster = Arc::clone(&self.cluster);
+        let topic_id = self.topic_id;
+        // The consumer refreshes the metadata when a fetch fails, as it does for a deleted topic.
+        let is_recreated = || cluster.topic(&query.topic).is_some_and(|topic| topic.id != topic_id);
+        let recreated = async {
+            while !is_recreated() {
+                sleep(TOPIC_CHECK_INTERVAL).await;
+            }
+        };
+        let searched = futures::future::join(
+            note_holds(Finder::new(&cluster).within(permissions), query, search_progress),
+            self.read(query, decoding, search_progress, lines),
+        );
+        tokio::select! {
+            ((), outcome) = searched => if !is_recreated() {
+                return outcome;
+            },
+            () = recreated => {}
+        }
+        Err(Error::Conflict("the topic was deleted and created again during the search".to_owned()))
+    }
+
+    async fn read(
         &mut self,
         query: &Query,
         decoding: &RequestDecoder<'_>,
@@ -185,7 +242,9 @@ impl Scan {
                 let record = record?;
                 last = Some(record.offset);
                 bytes += 1 + jq::record_bytes(&record);
-                let is_done = if decoding.needs_decoding(&record) {
+                let is_done = if !query.range.contains(&record) {
+                    false
+                } else if decoding.needs_decoding(&record) {
                     sink.decode_and_test(record, &query.criteria, self.filter.as_mut()).await?
                 } else if !query.criteria.matches(&record, false) {
                     false
@@ -223,6 +282,14 @@ impl Scan {
             .for_each(|offsets| offsets.next = offsets.end);
         Ok("complete")
     }
+}
+
+/// Adds to the progress the open transactions that hide a part of the range.
+async fn note_holds(finder: Finder<'_>, query: &Query, search_progress: &RefCell<SearchProgress>) {
+    let partitions = Vec::from_iter(search_progress.borrow().by_partition.keys().copied());
+    let mut holds = find_holds(finder, &query.topic, &partitions, query.isolation).await;
+    holds.found.retain(|hold| query.range.is_held_by(hold));
+    search_progress.borrow_mut().holds = Some(holds);
 }
 
 /// Sends matches to the client. Each method returns whether the limit is reached.
