@@ -14,7 +14,8 @@ COPY Cargo.toml Cargo.lock ./
 COPY src src
 # The manifest names the tests, their crates and the examples, so they have to be there; they are not built.
 COPY tests tests
-COPY docs/examples docs/examples
+# The console has the manual built in.
+COPY docs docs
 ARG PURLIN_COMMIT
 RUN cargo build --profile dist --locked --package purlin --bin purlin \
     && install -d -m 775 /out/lib/purlin /out/lib/kafka/data /out/bitnami/kafka /out/bitnami/kafka/data \

@@ -24,6 +24,7 @@ mod params;
 mod searches;
 mod session;
 mod state;
+mod traffic;
 mod worker;
 
 pub use host::{Connect, Host, Local};

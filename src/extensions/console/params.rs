@@ -39,11 +39,29 @@ impl QueryParams {
         name: &str,
         choices: &[&'static str],
     ) -> Result<&'static str, Error> {
-        Ok(self.0.choice(name, choices).map_err(|error| invalid(&error))?.unwrap_or(choices[0]))
+        Ok(self.optional_choice(name, choices)?.unwrap_or(choices[0]))
+    }
+
+    pub(super) fn optional_choice(
+        &self,
+        name: &str,
+        choices: &[&'static str],
+    ) -> Result<Option<&'static str>, Error> {
+        self.0.choice(name, choices).map_err(|error| invalid(&error))
     }
 
     pub(super) fn flag(&self, name: &str) -> Result<bool, Error> {
         self.0.flag(name).map_err(|error| invalid(&error))
+    }
+
+    /// The parameter `last`, which says how far back to look, such as `5m`.
+    pub(super) fn window_ms(&self, max_ms: u64) -> Result<Option<u64>, Error> {
+        let Some(last) = self.0.duration("last").map_err(|error| invalid(&error))? else {
+            return Ok(None);
+        };
+        let ms = u64::try_from(last.as_millis()).ok().filter(|ms| (1_000..=max_ms).contains(ms));
+        let cause = || format!("last must be from 1s to {}m", max_ms / 60_000);
+        ms.map(Some).ok_or_else(|| Error::BadRequest(cause()))
     }
 
     pub(super) fn limit(&self) -> Result<usize, Error> {

@@ -4,6 +4,7 @@ use super::Host;
 use super::cached::Cached;
 use super::searches::Searches;
 use super::session::Sessions;
+use super::traffic::Traffic;
 use crate::limits::console::METADATA_AGE_MS;
 use purlin_admin_api::queues::ClusterQueues;
 use purlin_base::env::fair_semaphore::FairSemaphore;
@@ -23,6 +24,7 @@ pub(super) struct Console {
     pub(super) record_reads: FairSemaphore,
     /// The state of users' searches through records.
     pub(super) searches: Searches,
+    pub(super) traffic: Traffic,
     /// The cached result of the method `queues`.
     queues: Cached<ClusterQueues>,
 }
@@ -34,6 +36,7 @@ impl Console {
             sessions: Sessions::new(),
             record_reads: FairSemaphore::new(RECORD_READS_MAX, RECORD_READS_MAX - 1),
             searches: Searches::new(shutdown),
+            traffic: Traffic::default(),
             queues: Cached::default(),
         }
     }

@@ -525,7 +525,8 @@ fn anchor(heading: &str) -> String {
         .collect()
 }
 
-/// Collects the files below `folder`, without hidden, built and downloaded ones.
+/// Collects the files below `folder`, without hidden, built and downloaded ones. A link to a folder
+/// is not followed.
 fn files_below(folder: &Path, found: &mut Vec<PathBuf>) {
     let Ok(entries) = std::fs::read_dir(folder) else { return };
     for entry in entries.flatten() {
@@ -533,7 +534,10 @@ fn files_below(folder: &Path, found: &mut Vec<PathBuf>) {
         let name = entry.file_name().to_string_lossy().into_owned();
         if !path.is_dir() {
             found.push(path);
-        } else if !name.starts_with('.') && !["target", "data", "node_modules"].contains(&&*name) {
+        } else if !path.is_symlink()
+            && !name.starts_with('.')
+            && !["target", "data", "node_modules"].contains(&&*name)
+        {
             files_below(&path, found);
         }
     }

@@ -4,13 +4,16 @@
 mod access;
 mod actions;
 mod call;
+mod configs;
 mod connectors;
 mod dead_letters;
 mod groups;
 mod health;
+mod inspect;
 mod mirrors;
 mod nodes;
 mod records;
+mod replicas;
 mod schemas;
 mod share_groups;
 mod topics;
@@ -27,6 +30,7 @@ use call::{Call, to_json};
 use purlin_admin_api::risks;
 use purlin_base::ordered::Tree as _;
 use purlin_http_server::check_transfer_coding;
+use purlin_metadata::state::configs::advertised;
 use purlin_security::access::{Operation, Resource, ResourceType};
 use purlin_security::trust::AdminCaller;
 use serde_json::json;
@@ -71,12 +75,18 @@ async fn read(call: &Call<'_>, path: &[&str]) -> Result<String, Error> {
         ["info"] => info(call),
         ["permissions"] => access::permissions(call),
         ["health"] => health::show(call).await,
+        ["traffic"] => health::traffic(call).await,
         ["nodes"] => nodes::list(call).await,
-        ["nodes", id, "configs"] => nodes::all_configs(call, id).await,
-        ["replicas"] => nodes::replicas(call).await,
+        ["nodes", id, "configs"] => configs::of_node(call, id).await,
+        ["replicas"] => replicas::map(call).await,
+        ["top"] => inspect::top(call).await,
+        ["clients"] => inspect::clients(call).await,
+        ["slow"] => inspect::slow(call).await,
+        ["events"] => inspect::events(call).await,
+        ["event-kinds"] => inspect::event_kinds(call),
         ["topics"] => topics::list(call).await,
         ["topics", name] => topics::show(call, name).await,
-        ["topics", name, "configs"] => topics::configs(call, name).await,
+        ["topics", name, "configs"] => configs::of_topic(call, name).await,
         ["topics", name, "risk"] => topics::risk(call, name).await,
         ["topics", name, "records"] => records::read(call, name).await,
         ["topics", name, "groups"] => groups::of_topic(call, name).await,
@@ -107,6 +117,10 @@ fn info(call: &Call<'_>) -> Result<String, Error> {
     let listener = login::listener(&call.local, call.caller.login.is_some());
     let can_describe_any = |kind| call.permissions.allows_any(Operation::Describe, kind);
     let connectors = Resource::topic(purlin_pipelines::STATE_TOPIC);
+    let hosts = call.local.image.brokers().filter_map(|broker| {
+        let endpoint = advertised::endpoint(call.local.image.state(), broker, &listener?.listener)?;
+        Some(json!({ "node": broker.id, "host": endpoint.host }))
+    });
     to_json(&json!({
         "node": call.local.node,
         "cluster": call.local.image.cluster_id().to_string(),
@@ -115,6 +129,7 @@ fn info(call: &Call<'_>) -> Result<String, Error> {
         "bootstrap": listener.map(|endpoint| login::address(endpoint).to_string()),
         "user": call.caller.login.as_ref().map(|login| &login.user),
         "nodes": call.local.image.brokers().map(|broker| broker.id).collect::<Vec<_>>(),
+        "hosts": hosts.collect::<Vec<_>>(),
         "has_schemas": call.local.has_schemas,
         "actions_refused": actions::check_enabled(call).err().map(|error| error.to_json()),
         "risks": BTreeMap::of(risks::ALL.iter().map(|risk| (risk.name, risk.text))),

@@ -1,6 +1,7 @@
 // Requests to the node that served the page.
 
 /** @import { Query } from './types' */
+import { mayRead } from './caller.js'
 import { withQuery } from './format.js'
 
 /** Longer than the server's own limit, which gives the better message. */
@@ -17,9 +18,17 @@ export class ApiError extends Error {
   }
 }
 
-const unreachable = () => new ApiError({
+export const unreachable = () => new ApiError({
   code: 'unreachable', message: 'this node does not respond', next: 'Every node serves the console; try the admin port of another.',
 })
+
+/** A proxy responds with these for a node that it does not reach. */
+const GATEWAY_STATUSES = [502, 503, 504]
+
+let heardAt = performance.now()
+
+/** How long ago the node last responded to anything. */
+export const silenceMs = () => performance.now() - heardAt
 
 /**
  * Waits for a step of a request, and explains its failure.
@@ -45,9 +54,11 @@ async function reached(step, signal) {
 async function request(path, options, signal) {
   // Relative to the page, for proxies that add a prefix; without any login in its address.
   const response = await reached(fetch(new URL(`api/v1/${path}`, location.origin + location.pathname), options), signal)
+  const isJson = response.headers.get('content-type') === 'application/json'
+  if (isJson || !GATEWAY_STATUSES.includes(response.status)) heardAt = performance.now()
   if (response.ok) return response
   const text = await reached(response.text(), signal)
-  if (response.headers.get('content-type') === 'application/json') throw new ApiError(JSON.parse(text).error)
+  if (isJson) throw new ApiError(JSON.parse(text).error)
   // Repeating a rejected login would get this address throttled.
   const [code, next] = response.status === 401 ? ['forbidden', 'Reload the page to log in again.'] : ['http', options.method ? '' : 'The page keeps trying.']
   throw new ApiError({ code, message: `HTTP ${response.status}: ${text.trim().slice(0, 200)}`, next })
@@ -58,12 +69,25 @@ async function request(path, options, signal) {
  * @param {string} path
  * @param {Query} [query]
  * @param {AbortSignal} [signal]
+ * @param {number} [timeoutMs]
  * @returns {Promise<T>}
  */
-export async function get(path, query, signal) {
-  const signals = [AbortSignal.timeout(TIMEOUT_MS), ...(signal ? [signal] : [])]
+export async function get(path, query, signal, timeoutMs = TIMEOUT_MS) {
+  await mayRead()
+  const signals = [AbortSignal.timeout(timeoutMs), ...(signal ? [signal] : [])]
   const response = await request(withQuery(path, query), { signal: AbortSignal.any(signals) }, signal)
   return reached(response.json(), signal)
+}
+
+/**
+ * The Markdown of a page of the manual.
+ * @param {string} path such as `operating/MONITORING`
+ * @param {AbortSignal} signal
+ */
+export async function manualPage(path, signal) {
+  const response = await reached(fetch(new URL(`assets/manual/${path}.md`, location.origin + location.pathname), { signal }), signal)
+  if (!response.ok) throw new ApiError({ code: 'bad_request', message: `the manual has no page ${path}`, next: '' })
+  return reached(response.text(), signal)
 }
 
 /** @param {object} fields */

@@ -1,14 +1,17 @@
-// Live line charts, drawn by uPlot.
+// Live line charts, drawn by uPlot, with marks for events.
 
-/** @import { Maybe, Plot, PlotClass } from './types' */
+/** @import { Mark, Maybe, Plot, PlotClass } from './types' */
 import { h, update } from './dom.js'
-import { UNKNOWN, time } from './format.js'
+import { UNKNOWN, counted, time } from './format.js'
 
 const UPlot = /** @type {PlotClass} */ (Reflect.get(globalThis, 'uPlot'))
 const COLOURS = ['#14a394', '#6478f0', '#e08a1e', '#c759c4', '#3d9fe0', '#8ca823', '#e2627a', '#8f7ad8', '#8892a0']
 const HEIGHT = 150
 const SPAN_SECONDS_MIN = 30
 const POINTS_MAX = 150
+/** Events that are closer together than this share a mark. */
+const MARK_WIDTH = 20
+const TIP_LINES_MAX = 4
 
 export class Chart {
   /** @type {Maybe<Plot>} */
@@ -17,10 +20,17 @@ export class Chart {
   #labels = []
   /** Times in seconds, and then one list per series. @type {Maybe<number>[][]} */
   #data = [[], []]
+  /** What the legend says about each series. @type {(Maybe<string> | undefined)[]} */
+  #notes = []
+  /** @type {Mark[]} */
+  #marks = []
+  #marksHref = ''
+  #marksNote = ''
   #format
   #total = h('strong', {}, UNKNOWN)
   #legend = h('div', { class: 'legend' })
   #area = h('div', { class: 'plot' })
+  #markRow = h('div', { class: 'marks' })
 
   /**
    * @param {string} title
@@ -29,7 +39,7 @@ export class Chart {
    */
   constructor(title, format, closed) {
     this.#format = format
-    this.element = h('section', { class: 'card chart' }, h('header', {}, h('h2', {}, title), this.#total), this.#area, this.#legend)
+    this.element = h('section', { class: 'card chart' }, h('header', {}, h('h2', {}, title), this.#total), this.#markRow, this.#area, this.#legend)
     const observer = new ResizeObserver(() => this.#plot?.setSize({ width: this.#area.clientWidth, height: HEIGHT }))
     observer.observe(this.#area)
     closed.addEventListener('abort', () => {
@@ -40,10 +50,11 @@ export class Chart {
 
   /**
    * @param {number[]} timesMs
-   * @param {{ label: string, values: Maybe<number>[] }[]} series
+   * @param {{ label: string, note?: Maybe<string>, values: Maybe<number>[] }[]} series
    */
   show(timesMs, series) {
     this.#data = [timesMs.map((ms) => ms / 1000), ...series.map((one) => one.values)]
+    this.#notes = series.map((one) => one.note)
     const labels = series.map((one) => one.label)
     if (!this.#plot || labels.join() !== this.#labels.join()) {
       this.#labels = labels
@@ -62,6 +73,56 @@ export class Chart {
     this.show(times.slice(-POINTS_MAX), [{ label: '', values: [...this.#data[1], value].slice(-POINTS_MAX) }])
   }
 
+  /** The time at the left edge, once there is data. */
+  get startMs() {
+    const times = this.#data[0]
+    return times.length === 0 ? null : 1000 * Math.min(Number(times[0]), Number(times.at(-1)) - SPAN_SECONDS_MIN)
+  }
+
+  /**
+   * Marks events on the time axis.
+   * @param {Mark[]} marks
+   * @param {string} href the page that lists them
+   * @param {string} note what the legend says about missing marks
+   */
+  mark(marks, href, note) {
+    this.#marks = [...marks].sort((a, b) => a.timeMs - b.timeMs)
+    this.#marksHref = href
+    this.#placeMarks()
+    this.note(note)
+  }
+
+  /** @param {string} text */
+  note(text) {
+    this.#marksNote = text
+    this.#describe()
+  }
+
+  #placeMarks() {
+    const plot = this.#plot
+    const { startMs } = this
+    if (!plot || startMs === null) return
+    /** @type {{ x: number, marks: Mark[] }[]} */
+    const groups = []
+    for (const mark of this.#marks.filter(({ timeMs }) => timeMs >= startMs)) {
+      // An event may be newer than the last sample.
+      const x = plot.over.offsetLeft + Math.min(plot.valToPos(mark.timeMs / 1000, 'x'), plot.over.clientWidth)
+      const last = groups.at(-1)
+      if (last && x - last.x < MARK_WIDTH) last.marks.push(mark)
+      else if (Number.isFinite(x)) groups.push({ x, marks: [mark] })
+    }
+    update(this.#markRow, groups.map(({ x, marks }) => {
+      const lines = marks.slice(0, TIP_LINES_MAX).map(({ timeMs, text }) => ({ when: time(timeMs).slice(11, 19), text }))
+      const range = `since=${marks[0].timeMs}&until=${Number(marks.at(-1)?.timeMs) + 1}`
+      const href = `${this.#marksHref}${this.#marksHref.includes('?') ? '&' : '?'}${range}`
+      return h('div', { class: 'mark' },
+        h('button', { style: `left: ${x.toFixed(0)}px`, 'aria-label': `${counted(marks.length, 'event')} at ${lines[0].when}: ${lines[0].text}` }, marks.length > 9 ? '+' : marks.length > 1 && marks.length),
+        h('div', { class: 'tip', role: 'tooltip' },
+          lines.map(({ when, text }) => h('p', {}, h('time', {}, when), text)),
+          h('a', { href }, marks.length > lines.length ? `See all ${marks.length} in Events` : 'See in Events')))
+    }))
+  }
+
   /** Shows the values under the pointer, or else the latest. */
   #describe() {
     const [times, ...series] = this.#data
@@ -72,10 +133,10 @@ export class Chart {
     const entries = this.#labels.map((label, index) => {
       const swatch = h('i', { style: `background: ${COLOURS[index % COLOURS.length]}` })
       const value = values[index]
-      return label && h('span', {}, swatch, label, pointed !== null && h('b', {}, value === null ? UNKNOWN : this.#format(value)))
+      return label && h('span', {}, swatch, label, this.#notes[index] && ` (${this.#notes[index]})`, pointed !== null && h('b', {}, value === null ? UNKNOWN : this.#format(value)))
     })
     const when = pointed === null ? !this.#labels[0] && 'Since this page was opened' : time(Number(times[pointed]) * 1000).slice(11, 19)
-    update(this.#legend, entries, when && h('span', {}, when))
+    update(this.#legend, entries, when && h('span', {}, when), this.#marksNote && h('span', {}, this.#marksNote))
   }
 
   #options() {
@@ -105,7 +166,7 @@ export class Chart {
         { ...axis, size: 66, space: 32, grid: { stroke: '#828b9926', width: 1 }, values: labelled(this.#format) },
       ],
       series: [{}, ...lines],
-      hooks: { setCursor: [() => this.#describe()] },
+      hooks: { setCursor: [() => this.#describe()], draw: [() => this.#placeMarks()] },
     }
   }
 }

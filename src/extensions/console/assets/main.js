@@ -1,13 +1,17 @@
 // The frame around the pages: navigation, polling, errors and the theme.
 
 /** @import { Health, Info, Maybe, Page, View } from './types' */
-import { ApiError, get } from './api.js'
-import { caller, mayOnCluster, shellLine } from './caller.js'
+import { logOutButton } from './actions/access.js'
+import { ApiError, get, silenceMs, unreachable } from './api.js'
+import { caller, mayOnCluster, mayRead, shellLine } from './caller.js'
 import { h, icon, update } from './dom.js'
-import { printable, sentence, withQuery } from './format.js'
+import { printable, sentence, time, withQuery } from './format.js'
 import { aclsPage, quotasPage, usersPage } from './pages/access.js'
+import { clientsPage } from './pages/clients.js'
 import { brokerConfigsPage, topicConfigsPage } from './pages/configs.js'
 import { connectorsPage } from './pages/connectors.js'
+import { eventsPage } from './pages/events.js'
+import { manualPage } from './pages/manual.js'
 import { mirrorsPage } from './pages/mirrors.js'
 import { consumersPage, groupPage, groupsPage } from './pages/groups.js'
 import { nodesPage } from './pages/nodes.js'
@@ -17,12 +21,23 @@ import { replicasPage } from './pages/replicas.js'
 import { subjectPage, subjectsPage } from './pages/schemas.js'
 import { searchPage } from './pages/search.js'
 import { shareGroupPage, shareGroupsPage } from './pages/share-groups.js'
+import { slowPage } from './pages/slow.js'
+import { topPage } from './pages/top.js'
 import { topicPage, topicsPage } from './pages/topics.js'
 import { transactionsPage } from './pages/transactions.js'
+import { prose } from './prose.js'
+import { otherConsoles, rememberAdminPorts, watchNode } from './pulse.js'
 import { commandLine, empty, name, notice, status, toneOf } from './widgets.js'
 
 const PAUSE_MS = 2000
 const HEALTH_PAUSE_MS = 5000
+/** An older verdict is shown as unknown. */
+const HEALTH_AGE_MS_MAX = 15000
+/** Data is marked as outdated if its refresh takes longer. One node that hangs delays a refresh by less. */
+const REFRESH_MS_MAX = 10000
+
+/** @param {Info['may']} may */
+const seesActivity = (may) => may.see_topics || may.see_groups || mayOnCluster('Describe')
 
 /** Each with a test of whether the caller can see anything there. @type {[Parameters<typeof icon>[0], string, (may: Info['may']) => boolean][]} */
 const SECTIONS = [
@@ -36,6 +51,10 @@ const SECTIONS = [
   ['transactions', 'Transactions', (may) => may.see_transactions],
   ['connectors', 'Pipelines', (may) => may.see_connectors],
   ['mirrors', 'Mirrors', (may) => may.cluster.includes('Describe')],
+  ['top', 'Top', seesActivity],
+  ['clients', 'Clients', seesActivity],
+  ['slow', 'Slow requests', seesActivity],
+  ['events', 'Events', seesActivity],
   ['users', 'Users', () => mayOnCluster('Describe')],
   ['acls', 'ACLs', () => mayOnCluster('Describe')],
   ['quotas', 'Quotas', () => mayOnCluster('DescribeConfigs')],
@@ -62,6 +81,11 @@ const ROUTES = [
   [/^transactions$/, 'transactions', transactionsPage],
   [/^connectors$/, 'connectors', connectorsPage],
   [/^mirrors$/, 'mirrors', mirrorsPage],
+  [/^top$/, 'top', topPage],
+  [/^clients$/, 'clients', clientsPage],
+  [/^slow$/, 'slow', slowPage],
+  [/^events$/, 'events', eventsPage],
+  [/^manual\/([a-z]+\/[A-Z_]+)$/, '', manualPage],
   [/^users$/, 'users', usersPage],
   [/^acls$/, 'acls', aclsPage],
   [/^quotas$/, 'quotas', quotasPage],
@@ -72,6 +96,10 @@ const [nav, about, main] = ['nav', 'about', 'page'].map((id) => /** @type {HTMLE
 const banner = h('div')
 /** @type {Maybe<Health>} */
 let health = null
+let healthExpiry = 0
+let responds = true
+/** Tells the open page that `responds` has changed. */
+let onPulse = () => {}
 let section = ''
 let opened = new AbortController()
 
@@ -87,17 +115,22 @@ function showFrame() {
   const facts = info && [['Node', String(info.node)], ['Cluster', info.cluster], ['Version', info.version], ['Commit', info.commit], ['User', info.user]]
   update(about,
     h('div', { class: 'between' },
-      health ? h('a', { href: '#/overview' }, status(health.status)) : h('span'),
+      !responds ? h('span', { class: 'status bad' }, 'No response')
+        : mayOnCluster('Describe') && healthExpiry ? h('a', { href: '#/overview' }, status(health?.status ?? 'unknown')) : h('span'),
+      info?.user && h('span', { class: 'push' }, logOutButton()),
       h('button', { class: 'quiet', title: 'Switch between light and dark', 'aria-label': 'Switch theme', onclick: switchTheme }, icon('theme'))),
     h('dl', {}, facts?.map(([label, value]) => value !== null && [h('dt', {}, label), h('dd', {}, name(value))])))
-  const worst = health?.status !== 'healthy' && section !== 'overview' && health?.reasons[0]
+  const worst = responds && health?.status !== 'healthy' && section !== 'overview' && health?.reasons[0]
   update(banner, health && worst && notice(toneOf(health.status),
-    h('strong', {}, `Cluster ${health.status}. `), `${sentence(printable(worst.message))}. `, h('a', { href: '#/overview' }, 'See next steps')))
+    h('strong', {}, `Cluster ${health.status}. `), prose(`${sentence(worst.message)}. `), h('a', { href: '#/overview' }, 'See next steps')))
 }
 
 /** @param {Maybe<Health>} latest */
 function showHealth(latest) {
   health = latest
+  if (latest) rememberAdminPorts(latest)
+  clearTimeout(healthExpiry)
+  healthExpiry = window.setTimeout(() => health && showHealth(null), HEALTH_AGE_MS_MAX)
   showFrame()
 }
 
@@ -142,7 +175,8 @@ function open() {
   const route = ROUTES.find(([pattern]) => pattern.test(path))
   let loading = new AbortController()
   let timer = 0
-  let hasData = false
+  /** When the data on the page was loaded. @type {Maybe<number>} */
+  let loadedAt = null
   let hasActions = false
 
   /** @type {View} */
@@ -179,15 +213,22 @@ function open() {
     if (!(error instanceof ApiError)) throw error
     const isAbsent = ['forbidden', 'records_hidden', 'not_found'].includes(error.code)
     const isRefusal = isAbsent || error.code === 'bad_request'
-    main.dataset.state = isAbsent ? 'absent' : hasData && !isRefusal ? 'stale' : 'failed'
-    const stale = main.dataset.state === 'stale' && ' The data below is outdated.'
-    update(problem, notice(isRefusal ? 'warn' : 'bad', h('strong', {}, `${sentence(printable(error.message))}. `), error.next, stale))
+    main.dataset.state = isAbsent ? 'absent' : loadedAt && !isRefusal ? 'stale' : 'failed'
+    const stale = main.dataset.state === 'stale' && `The data below is outdated: it is from ${time(Number(loadedAt)).slice(11, 19)}. `
+    const next = error.code === 'unreachable' && caller.info ? otherConsoles() : prose(error.next)
+    update(problem, notice(isRefusal ? 'warn' : 'bad', h('strong', {}, `${sentence(printable(error.message))}. `), stale, next))
+    if (section === 'overview') showHealth(null)
     // A refusal would only repeat, and fill the audit log.
     return isRefusal && error.code !== 'not_found' ? null : PAUSE_MS
   }
 
-  async function load() {
+  onPulse = () => (responds ? load() : fail(unreachable()))
+  const late = () => responds && fail(new ApiError({ code: 'late', message: 'the cluster is slow to respond', next: 'The page keeps waiting.' }))
+
+  /** @param {boolean} isRefresh whether the user has not asked for it */
+  async function load(isRefresh = false) {
     clearTimeout(timer)
+    timer = isRefresh && loadedAt ? window.setTimeout(late, REFRESH_MS_MAX) : 0
     loading.abort()
     const { signal } = (loading = new AbortController())
     /** @type {Maybe<number>} */
@@ -206,17 +247,28 @@ function open() {
         update(command, commandLine(shellLine(page.command())))
         hasActions = true
       }
-      if (!document.hidden || !hasData) await page.load()
-      hasData = true
-      main.dataset.state = 'ready'
-      update(command, commandLine(shellLine(page.command())))
-      update(problem)
+      if (!document.hidden || !loadedAt) {
+        await page.load()
+        // A page that is paused loads without a request.
+        if (!responds && silenceMs() > PAUSE_MS) throw unreachable()
+        loadedAt = Date.now()
+        main.dataset.state = 'ready'
+        update(command, commandLine(shellLine(page.command())))
+        update(problem)
+      }
       if (page.pause) pause = page.pause()
     } catch (error) {
       if (signal.aborted || closed.aborted) return
       pause = fail(error)
     }
-    if (pause !== null && !signal.aborted && !closed.aborted) timer = window.setTimeout(load, pause)
+    if (signal.aborted || closed.aborted) return
+    clearTimeout(timer)
+    if (pause !== null) timer = window.setTimeout(refresh, pause)
+  }
+
+  async function refresh() {
+    await mayRead()
+    if (!closed.aborted) load(true)
   }
   closed.addEventListener('abort', () => clearTimeout(timer))
   load()
@@ -224,6 +276,13 @@ function open() {
 
 const theme = localStorage.getItem('theme')
 if (theme) document.documentElement.dataset.theme = theme
+watchNode((respondsNow) => {
+  if (responds === respondsNow) return
+  responds = respondsNow
+  if (!responds) health = null
+  showFrame()
+  onPulse()
+})
 addEventListener('hashchange', open)
 addEventListener('resize', revealSection)
 open()

@@ -9,7 +9,7 @@ export interface Paged<T> { total: number; skip: number; limit: number; items: T
 export interface Failure { code: string; message: string; next: string }
 export interface Info {
   node: number; cluster: string; version: string; commit: Maybe<string>; bootstrap: Maybe<string>; user: Maybe<string>
-  nodes: number[]; has_schemas: boolean; actions_refused: Maybe<Failure>; risks: Record<string, string>
+  nodes: number[]; hosts: { node: number; host: string }[]; has_schemas: boolean; actions_refused: Maybe<Failure>; risks: Record<string, string>
   may: {
     cluster: string[]; see_topics: boolean; see_schemas: boolean; see_groups: boolean; see_transactions: boolean
     see_connectors: boolean; create_topics: boolean
@@ -21,14 +21,18 @@ export interface Assessment { effects: string[]; undo: Maybe<{ text: string; com
 
 export interface Reason {
   code: string; severity: 'warning' | 'degraded' | 'impaired'; node: Maybe<number>
-  message: string; next: Maybe<string>; command: Maybe<string>
+  message: string; next: Maybe<string>; command: Maybe<string>; topic: Maybe<string>
 }
 export interface ClusterCounts {
   controller: Maybe<number>; nodes: number; nodes_up: number; topics: number; partitions: number
   readable: number; writable: number; under_replicated: number
   quorum: Maybe<{ voters: number[]; alive: number[]; majority: number; may_fail: number }>
 }
-export interface Health { status: string; reasons: Reason[]; works: string[]; cluster: Maybe<ClusterCounts> }
+export interface Health {
+  status: string; reasons: Reason[]; works: string[]; cluster: Maybe<ClusterCounts>
+  admin_ports: { node: number; host: string; port: number }[]
+}
+export interface Traffic { nodes: { id: number; responds: boolean; samples: number[][] }[] }
 
 export interface ClusterNode {
   id: number; address: string; rack: Maybe<string>; state: string; controller: boolean; version: Maybe<string>
@@ -44,7 +48,42 @@ export interface Quorum {
   leader: Maybe<number>; term: number; high_watermark: number; metadata_version: Maybe<number>; members: QuorumMember[]
 }
 export interface Nodes { nodes: ClusterNode[]; quorum: Maybe<Quorum> }
-export interface Replicas { nodes: number[]; topics: Paged<{ topic: string; replicas: string[] }> }
+export interface ReplicaRow { topic: string; replicas: string[]; unreadable: number[]; unwritable: number[]; affected: Maybe<number[]> }
+export interface Replicas { nodes: number[]; topics: Paged<ReplicaRow>; unreadable_internal: number }
+
+export interface Gathered { missing_nodes: number[]; incomplete: Maybe<string> }
+export type Rates = Record<'bytes_in' | 'bytes_out' | 'records_in' | 'records_out' | 'requests' | 'errors' | 'throttled_ms', number>
+export interface ClientKey { client_id: Maybe<string>; user: string; host: string }
+export type TopRow = { rates: Rates } & (
+  | { kind: 'topic'; topic: string } | { kind: 'partition'; topic: string; partition: number }
+  | { kind: 'group'; group: string } | ({ kind: 'client'; name: string } & ClientKey)
+)
+export interface HotPartition {
+  topic: string; partition: number; share: number; key: Maybe<{ key: string; share: number; records: number }>; message: string
+}
+export interface Top extends Gathered { rows: TopRow[]; others: Rates; hot: Maybe<HotPartition[]>; keys_hidden: Maybe<Failure> }
+export interface Client extends ClientKey {
+  name: string; address: string; software: Maybe<string>; nodes: number[]; connections: number
+  connected_at: number; left_at: Maybe<number>; group: Maybe<string>; rates: Rates
+}
+export interface Clients extends Gathered { clients: Client[]; omitted: number }
+export interface SlowRequest {
+  node: number; time: number; api: string; client: ClientKey; client_name: string; topic: Maybe<string>; partition: Maybe<number>
+  total_ms: number; stages: Record<string, number>; cause: string; error: Maybe<string>
+}
+export interface SlowRequests extends Gathered {
+  requests: SlowRequest[]; omitted: number; causes: { cause: string; requests: number; slowest_ms: number }[]
+}
+export interface ClusterEvent {
+  sequence: number; time: number; kind: string; subject: { kind: string; name: string }
+  actor: { user: { name: string; host: string; client_id: Maybe<string> } } | { cluster: { node: number } }
+  words: { subject: string; change: string; actor: string }
+}
+export interface Events extends Gathered {
+  events: ClusterEvent[]; has_more: boolean; complete_since: Maybe<number>; unrecorded: number; disabled: Maybe<string>
+}
+/** An event on a chart. */
+export interface Mark { timeMs: number; text: string }
 
 export interface Topic {
   name: string; id: string; internal: boolean; partitions: number; replication_factor: number; state: string
@@ -71,12 +110,14 @@ export interface Records {
   records: TopicRecord[]; before: string; after: string; has_older: boolean; has_newer: boolean; skipped: number
   partitions: { partition: number; start_offset: number; end_offset: number; read_only: boolean }[]
   failed: { partition: number; error: string }[]
+  topic_id: string; partition_count: number; holds: import('./pages/transactions.js').Hold[]; unchecked: number[]
 }
 
 export interface SearchProgress {
   searched: number; total: number; matched: number; failed: number; first_failure: Maybe<string>
   undecoded: number; first_undecoded: Maybe<string>; warning: Maybe<string>
   unavailable: number[]; read_only: boolean; after: Maybe<string>
+  topic_id: string; holds: Maybe<import('./pages/transactions.js').Hold[]>; unchecked: number[]; past_range: boolean
 }
 export interface SearchLine { record?: TopicRecord; progress?: SearchProgress; end?: string; error?: Maybe<Failure> }
 
@@ -202,6 +243,9 @@ export interface Page {
 /** The part of uPlot that the console uses. */
 export interface Plot {
   cursor: { idx?: Maybe<number> }
+  /** The area inside the axes. */
+  over: HTMLElement
+  valToPos(value: number, scale: string): number
   setData(data: Maybe<number>[][]): void
   setSize(size: { width: number; height: number }): void
   destroy(): void

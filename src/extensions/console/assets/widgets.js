@@ -6,6 +6,7 @@ import { UNKNOWN, count, printable, sentence, withQuery } from './format.js'
 
 /** Members shown of one group. */
 const MEMBERS_MAX = 500
+const COLUMNS_ON_PHONES_MAX = 3
 
 /** @type {Record<string, Tone>} */
 const TONES = {
@@ -119,7 +120,8 @@ export function meter(fraction, tone = 'plain') {
 }
 
 /**
- * A table. The first column with `sort` is the default order.
+ * A table. The first column with `sort` is the default order. On a phone, a wide table folds each row into labelled cells,
+ * of which the first and those of the class `whole` take a line each.
  * @template T
  * @param {T[]} rows
  * @param {Column<T>[]} columns
@@ -132,8 +134,10 @@ export function table(rows, columns, view) {
     const order = sort !== sorted ? null : ['name', 'partition'].includes(sort) ? 'ascending' : 'descending'
     return h('th', { class: kind, 'aria-sort': order }, h('button', { onclick: () => view?.set({ sort }) }, title))
   })
-  const body = rows.map((row) => h('tr', {}, columns.map((column) => h('td', { class: column.class }, column.cell(row)))))
-  return h('div', { class: 'scroll' }, h('table', {}, h('thead', {}, h('tr', {}, head)), h('tbody', {}, body)))
+  const body = rows.map((row) => h('tr', {}, columns.map(({ title, class: kind, cell }) =>
+    h('td', { class: kind, 'data-label': typeof title === 'string' && title !== '' && title }, cell(row)))))
+  const folds = columns.length > COLUMNS_ON_PHONES_MAX || columns.some((column) => column.class?.split(' ').includes('whole'))
+  return h('div', { class: folds ? 'scroll folding' : 'scroll' }, h('table', {}, h('thead', {}, h('tr', {}, head)), h('tbody', {}, body)))
 }
 
 /**
@@ -164,8 +168,8 @@ export function memberCard(members) {
   return card('Members', note, members.length === 0 ? empty('No consumer is connected') : table(members.slice(0, MEMBERS_MAX), [
     { title: 'Member', cell: (member) => [h('span', { class: 'mono' }, name(member.id)), member.instance_id && h('small', {}, 'Instance ', name(member.instance_id)),
       member.tasks && h('small', {}, name(`Tasks: ${member.tasks.active_tasks.join(' ') || 'none'}. Standbys: ${member.tasks.standby_tasks.join(' ') || 'none'}`))] },
-    { title: 'Client', class: 'minor', cell: (member) => name(member.client_id) },
-    { title: 'Host', class: 'minor', cell: (member) => h('span', { class: 'mono' }, name(member.host)) },
+    { title: 'Client', cell: (member) => name(member.client_id) },
+    { title: 'Host', cell: (member) => h('span', { class: 'mono' }, name(member.host)) },
     { title: 'Partitions', class: 'number', cell: (member) => count(member.partitions) },
   ]))
 }
@@ -203,16 +207,19 @@ export function checkbox(view, parameter, label) {
 }
 
 /**
- * @param {string} text
+ * @param {string | (() => Promise<Maybe<string>>)} source the text, or a function that fetches it and gives null if it cannot
  * @param {string} label
  */
-export function copyButton(text, label) {
+export function copyButton(source, label) {
   /** @param {Event} event */
   const onclick = async ({ currentTarget: button }) => {
+    const text = typeof source === 'string' ? source : await source()
+    if (text === null) return
     // The clipboard API needs HTTPS or localhost.
     if (navigator.clipboard) await navigator.clipboard.writeText(text)
     else {
-      const area = document.body.appendChild(h('textarea', {}, text))
+      // The body is inert under a modal dialog.
+      const area = ((button instanceof Element && button.closest('dialog')) || document.body).appendChild(h('textarea', {}, text))
       area.select()
       document.execCommand('copy')
       area.remove()

@@ -55,7 +55,7 @@ pub struct Health {
     /// Nodes that do not respond to this client, whether fenced or not.
     pub unreachable: Vec<i32>,
     /// Partitions with replicas that are out of sync. A replica that a reassignment is adding in
-    /// place of another does not count.
+    /// place of another does not count. Without a controller, a replica that is down does.
     pub under_replicated: Vec<String>,
     /// Partitions with fewer living replicas in sync than `min.insync.replicas`: `acks=all` is not
     /// answered with success.
@@ -91,6 +91,41 @@ pub struct Health {
     pub cures: Vec<Advice>,
     /// All that still works, in sentences.
     pub works: Vec<String>,
+}
+
+/// The codes of the problems for which [`Health`] lists the partitions.
+pub const PARTITION_PROBLEMS: &[&str] = &[
+    "offline",
+    "leader_unreachable",
+    "read_only",
+    "below_min_isr",
+    "stalled",
+    "disk_blocked",
+    "under_replicated",
+    "single_replica",
+];
+
+impl Health {
+    /// The partitions that have the problem with this [`Advice::code`], each as `TOPIC-NUMBER`.
+    pub fn partitions_with(&self, code: &str) -> &[String] {
+        match code {
+            "offline" => &self.offline,
+            "leader_unreachable" => &self.leader_unreachable,
+            "read_only" => &self.read_only,
+            "below_min_isr" => &self.below_min_isr,
+            "stalled" => &self.stalled,
+            "disk_blocked" => &self.disk_blocked,
+            "under_replicated" => &self.under_replicated,
+            "single_replica" => &self.single_replica,
+            _ => &[],
+        }
+    }
+}
+
+/// The topic and the number in a partition's name.
+pub fn split_name(name: &str) -> Option<(&str, i32)> {
+    let (topic, number) = name.rsplit_once('-')?;
+    Some((topic, number.parse().ok()?))
 }
 
 /// One sentence about a problem. Its JSON form is the text alone.
@@ -352,7 +387,11 @@ pub fn evaluate(facts: &Facts) -> Health {
         for (number, (partition, replication)) in partitions.enumerate() {
             let name = || format!("{}-{number}", topic.name);
             health.partitions += 1;
-            if replication.is_under_replicated {
+            // Only a controller takes a dead replica out of the ISR.
+            let lost_a_copy = !can_elect
+                && replication.replicas > 1
+                && partition.isr.iter().any(|id| down_nodes.contains(id));
+            if replication.is_under_replicated || lost_a_copy {
                 health.under_replicated.push(name());
             }
             if replication.replicas == 1 && health.brokers > 1 {

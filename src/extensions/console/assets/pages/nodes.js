@@ -1,8 +1,10 @@
 // The nodes and the metadata quorum.
 
 /** @import { ClusterNode, Column, Nodes, Page, Quorum, View } from '../types' */
+import { mayOnCluster } from '../caller.js'
 import { h, update } from '../dom.js'
-import { UNKNOWN, ago, bytes, count, duration, printable, sentence } from '../format.js'
+import { UNKNOWN, ago, bytes, count, duration, sentence } from '../format.js'
+import { prose } from '../prose.js'
 import { card, empty, meter, muted, name, status, table, tag } from '../widgets.js'
 
 /** @param {ClusterNode} node */
@@ -23,7 +25,8 @@ export function nodeTable(nodes, isDetailed) {
     { title: 'Node', cell: (node) => h('span', { class: 'inline' }, h('strong', {}, `Node ${node.id}`), node.controller && tag('controller', 'info')) },
     { title: 'State', cell: (node) => status(node.state) },
     { title: 'Address', cell: (node) => [h('span', { class: 'mono' }, name(node.address)), node.rack && h('small', {}, 'Rack ', name(node.rack))] },
-    { title: 'Leaders', class: 'number', cell: (node) => count(node.leaders) },
+    // Without a controller, the metadata still names a dead node as the leader.
+    { title: 'Leaders', class: 'number', cell: (node) => count(node.state === 'unreachable' ? null : node.leaders) },
     { title: 'Replicas', class: 'number', cell: (node) => count(node.replicas) },
     { title: 'Log size', class: 'number', cell: (node) => bytes(node.log_bytes) },
     { title: 'Disk', cell: disk },
@@ -61,7 +64,7 @@ function findingsCard(nodes) {
   return card('Findings', null, findings.length === 0 ? empty('No node reports a problem of its own') : table(findings, [
     { title: 'Node', cell: (one) => h('strong', {}, `Node ${one.node}`) },
     { title: 'Code', cell: (one) => tag(one.code, one.impact === 'notice' ? 'info' : one.impact === 'degraded' ? 'warn' : 'bad') },
-    { title: 'Message', class: 'wrap', cell: (one) => sentence(printable(one.message)) },
+    { title: 'Message', class: 'wrap whole', cell: (one) => prose(sentence(one.message)) },
   ]))
 }
 
@@ -78,7 +81,7 @@ export function nodesPage(view) {
     async load() {
       /** @type {Nodes} */
       const { nodes, quorum } = await view.get('nodes')
-      update(body, card(null, null, nodeTable(nodes, true)), quorumCard(quorum), findingsCard(nodes))
+      update(body, card(null, null, nodeTable(nodes, true), !mayOnCluster('DescribeConfigs') && h('footer', {}, 'Versions and drains need DescribeConfigs on the cluster.')), quorumCard(quorum), findingsCard(nodes))
     },
   }
 }

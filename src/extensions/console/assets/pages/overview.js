@@ -1,11 +1,17 @@
 // Health with reasons and next steps, the main counts, and traffic.
 
-/** @import { ClusterCounts, ClusterNode, Health, Nodes, Page, Reason, View } from '../types' */
+/** @import { ClusterCounts, Health, Maybe, Nodes, Page, Reason, Traffic, View } from '../types' */
 import { Chart } from '../chart.js'
 import { h, icon, update } from '../dom.js'
-import { bytes, count, counted, printable, sentence, short } from '../format.js'
-import { card, commandLine, stat, toneOf } from '../widgets.js'
+import { bytes, count, counted, sentence, short, withQuery } from '../format.js'
+import { eventMarks } from '../inspection.js'
+import { connected, prose } from '../prose.js'
+import { card, commandLine, empty, stat, toneOf } from '../widgets.js'
 import { nodeTable } from './nodes.js'
+import { PROBLEMS } from './replicas.js'
+
+/** A longer time without any sample is drawn as a gap. */
+const GAP_MS = 10000
 
 /** @type {Record<string, string>} */
 const SUMMARIES = {
@@ -15,11 +21,69 @@ const SUMMARIES = {
   unknown: 'This node cannot reach the cluster through its Kafka listeners.',
 }
 
+/** The pages that tell more about a reason, by its code. @type {[RegExp, string, (reason: Reason) => string][]} */
+const LEADS = [
+  [/slow|^(disk_hung|stalled|writes_stalled|memory_short)$/, 'Slow requests', () => '#/slow'],
+  [/^(connections_exhausted|memory_short)$/, 'Clients', () => '#/clients'],
+  [/^(disk_full|disk_crowded|disk_slow)$/, 'Top topics', () => '#/top'],
+  [/^(node_down|node_fenced|node_replaced|fenced)$/, 'Events of this node', ({ node }) => withQuery('#/events', { node })],
+  [/^(no_controller|offline|under_replicated|possible_loss|records_lost|group_records_deleted)$/, 'Events', () => '#/events'],
+]
+
+/** The problem of the replica map under which the partitions of these findings are. @type {Record<string, string>} */
+const LISTED_AS = { election_waiting: 'offline', writes_stalled: 'stalled', recovery_throttled: 'under_replicated' }
+/** The pages that list what other findings name. @type {[RegExp, string][]} */
+const LISTS = [
+  [/^group_/, '#/groups?sort=lag'], [/^(share_|dead_letters_)/, '#/share-groups'], [/^mirror_/, '#/mirrors'], [/^transaction_/, '#/transactions'],
+  [/^link_broken$/, '#/nodes'], [/^(rack_|replacement_|node_replacing)/, '#/replicas?internal=true'],
+]
+
+/**
+ * The page that lists everything which a reason's message names only in part.
+ * @param {Reason} reason
+ * @returns {Maybe<string>}
+ */
+function listOf({ code }) {
+  const problem = LISTED_AS[code] ?? code
+  if (problem in PROBLEMS) return withQuery('#/replicas', { problem, internal: true })
+  return LISTS.find(([pattern]) => pattern.test(code))?.[1] ?? null
+}
+
 /** @param {Reason} reason */
-function reasonRow({ severity, message, next, command }) {
-  return h('li', { class: severity === 'impaired' ? 'bad' : severity === 'degraded' ? 'warn' : 'info' },
-    h('div', {}, h('strong', {}, sentence(printable(message))), next && h('p', {}, next)),
-    command && commandLine(command))
+const toneOfReason = ({ severity }) => (severity === 'impaired' ? 'bad' : severity === 'degraded' ? 'warn' : 'info')
+
+/**
+ * The reasons that share a cure, in the order of their first.
+ * @param {Reason[]} reasons
+ */
+function byCure(reasons) {
+  /** @type {Map<string, Reason[]>} */
+  const groups = new Map()
+  for (const reason of reasons) groups.set(reason.next ?? reason.message, [...(groups.get(reason.next ?? reason.message) ?? []), reason])
+  return [...groups.values()]
+}
+
+/**
+ * The reasons, with each cure, command and link only once.
+ * @param {Reason[]} reasons
+ */
+function reasonList(reasons) {
+  const shown = new Set()
+  /** @param {string} text */
+  const isNew = (text) => !shown.has(text) && Boolean(shown.add(text))
+  return h('ul', { class: 'reasons' }, byCure(reasons).map((group) => {
+    const { next, command, topic } = group[0]
+    const line = command && connected(command.replace('TOPIC', topic ?? 'TOPIC'))
+    const leads = group.flatMap((reason) => LEADS.filter(([pattern]) => pattern.test(reason.code))
+      .map(([, label, href]) => ({ label: label.replace('this node', `node ${reason.node}`), href: href(reason) })))
+    const links = leads.filter(({ href }) => isNew(href)).map(({ label, href }) => h('a', { href }, label))
+    return h('li', { class: ['bad', 'warn'].find((tone) => group.some((reason) => toneOfReason(reason) === tone)) ?? 'info' },
+      h('div', {},
+        group.map((reason) => h('strong', {}, prose(sentence(reason.message), listOf(reason)))),
+        next && h('p', {}, prose(next)),
+        links.length > 0 && h('p', { class: 'leads' }, links)),
+      line && isNew(line) && commandLine(line))
+  }))
 }
 
 /** @param {Health} health */
@@ -28,9 +92,9 @@ function verdict({ status, reasons, works }) {
   return h('section', { class: 'card verdict' },
     h('div', { class: `summary ${tone}` },
       h('span', { class: 'badge' }, icon(tone === 'good' || tone === 'bad' ? tone : 'warn')),
-      h('div', {}, h('h2', {}, sentence(status)), h('p', {}, SUMMARIES[status]))),
-    reasons.length > 0 && h('ul', { class: 'reasons' }, reasons.map(reasonRow)),
-    status !== 'healthy' && works.length > 0 && h('footer', {}, h('span', {}, h('strong', {}, 'Still works: '), works.join(' · '))))
+      h('div', {}, h('h2', {}, sentence(status)), h('p', {}, SUMMARIES[status]),
+        status !== 'healthy' && works.length > 0 && h('p', { class: 'works' }, h('strong', {}, 'Still works: '), works.join(' · ')))),
+    reasons.length > 0 && reasonList(reasons))
 }
 
 /** @param {ClusterCounts} cluster */
@@ -52,16 +116,18 @@ function counts(cluster) {
 
 /**
  * @param {Chart[]} charts one for each value of a sample
- * @param {ClusterNode[]} nodes
+ * @param {Traffic['nodes']} nodes
  */
 function showTraffic(charts, nodes) {
   const byTime = nodes.map((node) => new Map(node.samples.map((sample) => [sample[0], sample])))
-  const times = [...new Set(byTime.flatMap((samples) => [...samples.keys()]))].sort((a, b) => a - b)
+  const sampled = [...new Set(byTime.flatMap((samples) => [...samples.keys()]))].sort((a, b) => a - b)
   // Nodes may have been asked on either side of the newest sample.
-  const newest = times.at(-1) ?? 0
-  if (byTime.some((samples) => samples.size > 0 && !samples.has(newest))) times.pop()
+  const newest = sampled.at(-1) ?? 0
+  if (byTime.some((samples, index) => nodes[index].responds && samples.size > 0 && !samples.has(newest))) sampled.pop()
+  const times = sampled.flatMap((at, index) => (at - (sampled[index - 1] ?? at) > GAP_MS ? [at - 1, at] : [at]))
   charts.forEach((chart, column) => chart.show(times, nodes.map((node, index) => ({
     label: `Node ${node.id}`,
+    note: node.responds ? null : 'no response',
     values: times.map((at) => byTime[index].get(at)?.[column + 1] ?? null),
   }))))
 }
@@ -72,12 +138,15 @@ function showTraffic(charts, nodes) {
  * @returns {Page}
  */
 export function overviewPage(view, report) {
-  const [top, stats, list] = [h('div'), h('div', { class: 'stats' }), h('div')]
+  const top = h('div')
+  const stats = h('div', { class: 'stats' })
+  const list = h('div')
   const charts = [
     new Chart('Produced', (value) => `${bytes(value)}/s`, view.closed),
     new Chart('Consumed', (value) => `${bytes(value)}/s`, view.closed),
     new Chart('Requests', (value) => `${short(value)}/s`, view.closed),
   ]
+  const marks = eventMarks(view, charts)
   const traffic = h('div', { class: 'charts', hidden: true }, charts.map((chart) => chart.element))
   return {
     title: 'Overview',
@@ -89,11 +158,14 @@ export function overviewPage(view, report) {
       report(health)
       update(top, verdict(health))
       update(stats, health.cluster && counts(health.cluster))
-      traffic.hidden = list.hidden = !health.cluster
-      if (!health.cluster) return
-      /** @type {Nodes} */
-      const { nodes } = await view.get('nodes')
-      showTraffic(charts, nodes)
+      traffic.hidden = !health.cluster
+      if (!health.cluster) {
+        return update(list, card('Counts, traffic and nodes', null, empty('These are unknown', 'They come from the Kafka listeners, which this node does not reach.')))
+      }
+      /** @type {[Traffic, Nodes]} */
+      const [history, { nodes }] = await Promise.all([view.get('traffic'), view.get('nodes')])
+      showTraffic(charts, history.nodes)
+      marks()
       update(list, card('Nodes', h('a', { href: '#/nodes' }, 'Details'), nodeTable(nodes, false)))
     },
   }

@@ -169,3 +169,36 @@ fn voters_that_do_not_answer_do_not_count() {
     assert!(text.contains("1 of 3 metadata voters respond; a quorum needs 2"), "{text}");
     assert!(!text.contains("metadata changes"), "{text}");
 }
+
+#[test]
+fn without_a_controller_a_dead_replica_in_the_isr_is_missing() {
+    assert_eq!(survivor(&[1, 2, 3], &[2, 3], 2).under_replicated, ["orders-0"]);
+    assert_eq!(survivor(&[2, 1, 3], &[2, 3], 2).under_replicated, ["orders-0"]);
+    assert!(survivor(&[1, 2, 3], &[], 2).under_replicated.is_empty());
+
+    // The controller knows better than a client that cannot reach one node.
+    let mut facts = facts(&[], &[1, 2, 3], 2);
+    facts.unreachable = BTreeSet::from([NodeId(3)]);
+    assert!(evaluate(&facts).under_replicated.is_empty());
+}
+
+#[test]
+fn a_reason_about_partitions_leads_to_their_list() {
+    let cases = [
+        survivor(&[1, 2, 3], &[1, 2], 2),
+        survivor(&[3, 1, 2], &[1, 2], 2),
+        survivor(&[3, 1, 2], &[2], 2),
+        evaluate(&facts(&[1, 2, 3], &[], 2)),
+        with_finding(&[1, 2, 3], Impact::Unwritable, "full"),
+    ];
+    for health in cases {
+        let named = health.reasons.iter().filter(|reason| reason.text.ends_with("orders-0"));
+        let codes: Vec<String> = named.map(|reason| reason.cause.advice().code).collect();
+        assert!(!codes.is_empty());
+        for code in codes {
+            assert!(PARTITION_PROBLEMS.contains(&code.as_str()), "{code}");
+            assert_eq!(health.partitions_with(&code), ["orders-0"], "{code}");
+        }
+    }
+    assert_eq!(split_name("page-views-12"), Some(("page-views", 12)));
+}

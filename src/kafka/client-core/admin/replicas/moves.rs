@@ -57,7 +57,9 @@ impl Replication {
             replicas,
             insync_needed_max: replicas.min(target),
             is_under_replicated: partition.isr.len() < target
-                || original().any(|id| !partition.isr.contains(id)),
+                || original().any(|id| !partition.isr.contains(id))
+                // A read-only partition has no leader to follow, whatever its last ISR was.
+                || (replicas > 1 && partition.is_read_only()),
         }
     }
 }
