@@ -5,6 +5,7 @@ use purlin_base::types::NodeId;
 use purlin_client_core::Admin;
 use purlin_client_core::admin::{ConfigEntry, Resource};
 use purlin_client_core::cluster::{Cluster, PartitionInfo, TopicInfo};
+use purlin_client_core::holds::Hold;
 use purlin_terminal::connect::ClusterArgs;
 use purlin_terminal::failure::Failure;
 use purlin_terminal::output::table;
@@ -31,6 +32,8 @@ struct Description {
     id: Option<String>,
     internal: bool,
     partitions: Vec<PartitionRow>,
+    /// The open transactions that have held records back for longer than usual.
+    holds: Vec<Hold>,
     configs: Vec<ConfigRow>,
 }
 
@@ -84,11 +87,13 @@ pub(super) async fn run(args: DescribeArgs) -> Result<(), Failure> {
         };
         let is_shown = |entry: &ConfigEntry| args.all || entry.source == "topic";
         let configs = configs.into_iter().filter(is_shown).map(config_row).collect();
+        let holds = admin.holds().in_topic(name).await;
         descriptions.push(Description {
             topic: name.clone(),
             id: (!topic.id.is_zero()).then(|| topic.id.to_string()),
             internal: topic.internal,
             partitions: partition_rows(&cluster, &admin, &topic).await?,
+            holds: holds.lasting().cloned().collect(),
             configs,
         });
     }
@@ -192,6 +197,20 @@ fn describe_as_text(description: &Description, all: bool) -> Result<String, Fail
         ];
         text.push_str("\ntiered storage (BYTES above is the local size)\n");
         text.push_str(&table(&columns, &description.partitions)?);
+    }
+    if let Some(first) = description.holds.first() {
+        let columns = [
+            "partition",
+            "first_offset",
+            "held_offsets",
+            "transactional_id",
+            "producer_id",
+            "owner",
+            "age",
+        ];
+        text.push_str("\nopen transactions that hold records back from read_committed consumers\n");
+        text.push_str(&table(&columns, &description.holds)?);
+        text.extend(first.command().map(|command| format!("try: {command}\n")));
     }
     if !description.configs.is_empty() {
         text.push('\n');

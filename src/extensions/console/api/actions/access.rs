@@ -173,6 +173,8 @@ pub(super) async fn change_quota(
     let mut rate = None;
     if sets {
         let user = entity.parts().find_map(|(key, name)| name.filter(|_| key == "user"));
+        // Clients without a login can have a quota, although no user can be created for them.
+        let user = user.filter(|name| !Principal::user(name).is_anonymous());
         user.map_or(Ok(()), check_typed_user_name).map_err(Error::BadRequest)?;
         entity.check(kind).map_err(Error::BadRequest)?;
         let value = units::quota_rate(kind, fields.required("value")?);

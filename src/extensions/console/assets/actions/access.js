@@ -226,9 +226,7 @@ const entityFlags = (entity) => Object.entries(entity).flatMap(([kind, holder]) 
  * @returns {Action}
  */
 export function setQuota(client) {
-  // Clients without a login all have the user ANONYMOUS, which takes no quota of its own.
-  const known = client.user?.replace(/^User:/, '')
-  const user = textInput({ value: known && known !== 'ANONYMOUS' ? known : null, placeholder: 'Any' })
+  const user = textInput({ value: client.user?.replace(/^User:/, '') ?? null, placeholder: 'Any' })
   const clientId = textInput({ value: client.clientId ?? null, placeholder: 'Any' })
   const address = textInput({ required: true })
   const kind = choice(QUOTAS)
