@@ -20,6 +20,7 @@ mod founding;
 mod harness;
 mod health;
 mod history;
+mod inspect;
 mod isolation;
 mod lifecycle;
 mod listeners;

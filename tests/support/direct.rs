@@ -18,6 +18,7 @@ use std::time::Duration;
 pub struct Direct {
     stream: TcpStream,
     correlation_id: i32,
+    client_id: Str,
 }
 
 impl Direct {
@@ -31,7 +32,12 @@ impl Direct {
         stream.set_read_timeout(Some(timeout))?;
         stream.set_write_timeout(Some(timeout))?;
         stream.set_nodelay(true)?;
-        Ok(Self { stream, correlation_id: 0 })
+        Ok(Self { stream, correlation_id: 0, client_id: Str::from_static("direct") })
+    }
+
+    /// Later requests have this client id.
+    pub fn set_client_id(&mut self, client_id: &str) {
+        self.client_id = Str::from(client_id);
     }
 
     /// Sends a request and waits for its answer.
@@ -50,8 +56,7 @@ impl Direct {
     /// As [`Self::call`].
     pub fn send<R: Request>(&mut self, request: &R, version: i16) -> io::Result<()> {
         self.correlation_id += 1;
-        let client_id = Str::from_static("direct");
-        let chunks = encode_request(request, version, self.correlation_id, Some(&client_id));
+        let chunks = encode_request(request, version, self.correlation_id, Some(&self.client_id));
         self.stream.write_all(&chunks.concat())
     }
 

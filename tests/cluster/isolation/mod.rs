@@ -5,6 +5,6 @@ mod memory;
 mod random;
 mod responses;
 mod storage;
-mod tenant_node;
+pub mod tenant_node;
 mod tenants;
 mod unread_responses;

@@ -10,7 +10,7 @@ use serde_json::Value;
 use std::io::{BufRead, BufReader, Read as _, Write as _};
 use std::process::Command;
 
-const PASSWORD: &str = "correct horse";
+pub const PASSWORD: &str = "correct horse";
 const LOOPBACK: [u8; 4] = [127, 0, 0, 1];
 
 pub const TOPIC: i8 = 2;

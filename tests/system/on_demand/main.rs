@@ -3,6 +3,7 @@
 #[cfg(feature = "librdkafka")]
 mod flink;
 mod handover;
+mod inspect_scale;
 mod isolation;
 mod registry_scale;
 mod rolling_upgrade;

@@ -13,4 +13,5 @@ mod rounds;
 mod sick_disk;
 mod slow_follower;
 mod slow_quorum;
+mod slow_requests;
 mod wal;
