@@ -9,6 +9,7 @@ use crate::limits::console::METADATA_AGE_MS;
 use purlin_admin_api::queues::ClusterQueues;
 use purlin_base::env::fair_semaphore::FairSemaphore;
 use purlin_base::env::shutdown::Shutdown;
+use purlin_client_core::redrive::Counter;
 use std::convert::Infallible;
 use std::sync::Arc;
 
@@ -24,6 +25,8 @@ pub(super) struct Console {
     pub(super) record_reads: FairSemaphore,
     /// The state of users' searches through records.
     pub(super) searches: Searches,
+    /// Counts the dead letters of share groups, and remembers how far it has read.
+    pub(super) dead_letters: Counter,
     pub(super) traffic: Traffic,
     /// The cached result of the method `queues`.
     queues: Cached<ClusterQueues>,
@@ -36,6 +39,7 @@ impl Console {
             sessions: Sessions::new(),
             record_reads: FairSemaphore::new(RECORD_READS_MAX, RECORD_READS_MAX - 1),
             searches: Searches::new(shutdown),
+            dead_letters: Counter::default(),
             traffic: Traffic::default(),
             queues: Cached::default(),
         }

@@ -99,6 +99,7 @@ async fn read(call: &Call<'_>, path: &[&str]) -> Result<String, Error> {
         ["subject"] => schemas::show(call).await,
         ["transactions"] => transactions::list(call).await,
         ["transactions", "hanging"] => transactions::hanging(call).await,
+        ["transaction"] => transactions::show(call).await,
         ["connectors"] => connectors::list(call).await,
         ["mirrors"] => mirrors::list(call).await,
         ["users"] => access::users(call).await,

@@ -24,7 +24,7 @@ import { shareGroupPage, shareGroupsPage } from './pages/share-groups.js'
 import { slowPage } from './pages/slow.js'
 import { topPage } from './pages/top.js'
 import { topicPage, topicsPage } from './pages/topics.js'
-import { transactionsPage } from './pages/transactions.js'
+import { transactionPage, transactionsPage } from './pages/transactions.js'
 import { prose } from './prose.js'
 import { otherConsoles, rememberAdminPorts, watchNode } from './pulse.js'
 import { commandLine, empty, name, notice, status, toneOf } from './widgets.js'
@@ -79,6 +79,7 @@ const ROUTES = [
   [/^schemas$/, 'schemas', subjectsPage],
   [/^subject$/, 'schemas', subjectPage],
   [/^transactions$/, 'transactions', transactionsPage],
+  [/^transaction$/, 'transactions', transactionPage],
   [/^connectors$/, 'connectors', connectorsPage],
   [/^mirrors$/, 'mirrors', mirrorsPage],
   [/^top$/, 'top', topPage],

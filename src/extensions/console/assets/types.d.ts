@@ -147,7 +147,7 @@ export interface GroupDetail {
 
 export interface DeadLetter {
   partition: number; offset: number; timestamp: number; source_topic: string; source_partition: number; source_offset: number
-  deliveries: Maybe<number>; cause: Maybe<string>; has_copy: boolean
+  deliveries: Maybe<number>; cause: Maybe<string>; has_copy: boolean; job_removed: Maybe<boolean>
 }
 export interface DeadLetters { topic: Maybe<string>; letters: DeadLetter[]; has_more: boolean }
 export interface Redriven {
@@ -160,7 +160,11 @@ export interface QueueFigures {
   backlog: Maybe<number>; in_flight: Maybe<number>; backing_off: Maybe<number>; dead_letters_waiting: Maybe<number>
   oldest_age_ms: Maybe<number>; accepted: Maybe<number>; redeliveries: Maybe<number>; dead_letters: Maybe<number>; problem: Maybe<string>
 }
-export interface ShareGroup extends QueueFigures { id: string; state: Maybe<string>; coordinator: number; members: Maybe<number>; topics: string[] }
+export interface ShareGroup extends QueueFigures {
+  id: string; state: Maybe<string>; coordinator: number; members: Maybe<number>; topics: string[]
+  dead_letter_topic: Maybe<string>; dead_letters_to_redrive: Maybe<number>; dead_letters_at_least: Maybe<number>
+  dead_letters_unknown: Maybe<string>; dead_letters_need: Maybe<string>
+}
 export interface ShareGroups { groups: Paged<ShareGroup>; missing_nodes: number[] }
 export interface ShareGroupDetail {
   group: ShareGroup; configs: Maybe<Record<string, Maybe<string>>>; members: GroupDetail['members']; missing_nodes: number[]

@@ -25,7 +25,7 @@ const PAGES = {
   node: () => '#/nodes',
   topic: (topic) => (topic ? `#/topics/${encodeURIComponent(topic)}` : '#/topics'),
   group: (id) => withQuery('#/group', { id }),
-  transaction: (search) => withQuery('#/transactions', { search }),
+  transaction: (id) => withQuery('#/transaction', { id }),
   user: (search) => withQuery('#/users', { search }),
   acl: () => '#/acls',
   quota: () => '#/quotas',
@@ -120,7 +120,7 @@ export function eventsPage(view) {
     command() {
       const { query } = view
       // The command knows no pages, so an older one is named by the end of its time.
-      const until = older.length > 0 ? Math.max(...older.map((event) => event.time)) + 1 : query.get('until')
+      const until = older.length > 0 ? Math.max(...older.map((event) => event.time)) : query.get('until')
       return [['cluster', 'events'], [], [
         ...['kind', ...Object.keys(SUBJECTS), 'user'].flatMap((one) => option(`--${one}`, query.get(one))),
         ...option('--since', instant(query.get('since'))), ...option('--until', instant(until)), ...option('--limit', ROWS_DEFAULT),

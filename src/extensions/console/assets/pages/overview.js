@@ -23,7 +23,7 @@ const SUMMARIES = {
 
 /** The pages that tell more about a reason, by its code. @type {[RegExp, string, (reason: Reason) => string][]} */
 const LEADS = [
-  [/slow|^(disk_hung|stalled|writes_stalled|memory_short)$/, 'Slow requests', () => '#/slow'],
+  [/^(replica_slow|disk_slow|disk_hung|stalled|writes_stalled|memory_short)$/, 'Slow requests', () => '#/slow'],
   [/^(connections_exhausted|memory_short)$/, 'Clients', () => '#/clients'],
   [/^(disk_full|disk_crowded|disk_slow)$/, 'Top topics', () => '#/top'],
   [/^(node_down|node_fenced|node_replaced|fenced)$/, 'Events of this node', ({ node }) => withQuery('#/events', { node })],

@@ -92,7 +92,10 @@ export function topPage(view) {
     title: 'Top',
     command() {
       const { last, topic } = query()
-      return [['top', shown], [], ['--last', last, ...option('--sort', view.query.get('sort')), ...option('--topic', topic), ...option('--limit', view.query.get('limit') ?? ROWS_DEFAULT)]]
+      return [['top', shown], [], [
+        '--last', last, ...option('--sort', view.query.get('sort')), ...option('--topic', topic),
+        ...option('--limit', view.query.get('limit') ?? ROWS_DEFAULT), ...(live.isOn ? [] : ['--once']),
+      ]]
     },
     body: [tabs, notices, card(null, tools, list)],
     pause: live.pause,
