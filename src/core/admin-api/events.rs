@@ -9,7 +9,8 @@ pub const EVENTS_MAX: usize = 1_000;
 /// One change. It holds no secret, and no record's content.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
-    /// The event's position in the history, which is the same on every node.
+    /// The event's position in the history, which is the same on every node. The numbers rise, with
+    /// gaps.
     pub sequence: u64,
     pub time: TimestampMs,
     /// One of [`KINDS`], or a kind of a later release.
@@ -87,6 +88,7 @@ pub struct Subject {
     pub name: String,
 }
 
+/// The metadata stores it, so the order of the variants is a format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SubjectKind {
@@ -102,8 +104,8 @@ pub enum SubjectKind {
     Mirror,
 }
 
-/// Who made a change.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// Who made a change. The metadata stores it, so the order of variants and fields is a format.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Actor {
     User {

@@ -8,6 +8,7 @@
 //! is the time after a heartbeat for which the controller does not fence it.
 
 mod channel;
+mod events;
 mod handover;
 mod migration;
 mod rebalance;
@@ -153,7 +154,13 @@ impl Handle {
         within: Duration,
     ) -> Result<Response, Error> {
         proposer::check_size(&command)?;
-        self.0.channel.commit(ControlCall::Propose(command), within).await
+        let sets_features = matches!(command, Command::UpdateFeatures(_));
+        let earlier_version = sets_features.then(|| self.image().state().metadata_version());
+        let response = self.0.channel.commit(ControlCall::Propose(command), within).await?;
+        if let Some(earlier_version) = earlier_version {
+            self.record_upgrade(earlier_version);
+        }
+        Ok(response)
     }
 
     /// As [`Self::propose`], for validated configs of groups and client metrics. Each update is a

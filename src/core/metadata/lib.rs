@@ -16,7 +16,7 @@
 //!
 //! Read `state` first: it is the pure state machine. `raft` runs openraft on this node's disk,
 //! `messages` defines the calls between nodes, and `peers` carries them. `controller` is what the
-//! leader does besides replicating.
+//! leader does besides replicating. `journal` attributes changes for the history of events.
 //!
 //! Three invariants hold. The applied state depends only on the committed prefix of the Raft log. A
 //! vote or an entry is acknowledged only once it is durable. The log is purged only behind a
@@ -28,6 +28,7 @@ pub mod controller;
 mod error;
 mod handle;
 mod image;
+mod journal;
 pub mod limits;
 pub mod liveness;
 mod messages;
@@ -59,5 +60,6 @@ pub use publisher::Subscription;
 pub use raft::dump::{describe_entry, describe_file, without_login};
 pub use raft::repair::repair_log;
 pub use raft::survivor::{LogComparison, Survivor};
+pub use state::events::{Cause, Draft};
 pub use state::links::Links;
 pub use state::{Command, Delta, Response};

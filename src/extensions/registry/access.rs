@@ -5,6 +5,7 @@
 use super::route::{CallKind, Listing, Op, Route, Verb};
 use crate::state::{Error, Selector, code};
 use purlin_coordinator::SCHEMAS_TOPIC;
+use purlin_metadata::Cause;
 use purlin_security::access::{
     EnforcedRules, Operation, Policy, Principal, Resource, Rules, Session, TokenGroups, audit,
 };
@@ -63,6 +64,15 @@ impl Caller {
 
     pub(super) fn user(&self) -> &str {
         &self.user
+    }
+
+    /// Who causes this caller's changes, for the history of events.
+    pub(super) fn cause(&self) -> Cause {
+        if self.user.is_empty() {
+            return Cause::rule("the registry is restored, or copied from another cluster");
+        }
+        let principal = Principal::user(&self.user);
+        Cause::user(&Session::new(principal, self.address, Arc::clone(&self.listener)), None)
     }
 
     /// The caller of the node's own requests, to which no ACL applies.

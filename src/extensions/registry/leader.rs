@@ -44,6 +44,7 @@ pub(super) async fn execute(
         route: &route,
         rights,
         user: caller.user(),
+        record: &|draft| host.metadata.record(caller.cause(), draft),
         coordinators: &host.coordinators,
         body: &request.body,
         deadline,

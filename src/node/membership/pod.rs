@@ -9,7 +9,7 @@ use crate::{Error, data_dir};
 use purlin_base::env::disk::{Disk, RealDisk};
 use purlin_base::env::{coalesced_timer, spawn};
 use purlin_metadata::state::{UnregisterBroker, succession};
-use purlin_metadata::{Command, Response};
+use purlin_metadata::{Cause, Command, Response};
 use purlin_settings::config::POD_VARIABLE;
 use purlin_storage::{read_small, replace_small};
 use std::path::{Path, PathBuf};
@@ -77,9 +77,8 @@ async fn remove_predecessors(metadata: &purlin_metadata::Handle) {
         let status = metadata.status();
         let retired = succession::retired(metadata.image().state(), &status.voters, status.node_id);
         for &node_id in retired.iter().filter(|id| earlier.contains(*id)) {
-            let outcome =
-                metadata.propose(Command::UnregisterBroker(UnregisterBroker { node_id })).await;
-            match outcome {
+            let removal = metadata.propose(Command::UnregisterBroker(UnregisterBroker { node_id }));
+            match Cause::rule("its pod has started again as another node").scope(removal).await {
                 Ok(Response::UnregisterBroker(Ok(()))) => {
                     purlin_base::info!(node = %node_id, "removed the node that this pod has replaced");
                 }

@@ -8,7 +8,7 @@ use purlin_base::types::TopicId;
 use purlin_broker::handles::Handles;
 use purlin_metadata::state::configs::{ConfigResource, declared};
 use purlin_metadata::state::{ConfigMap, CreateTopics, NewTopic, RefusalKind};
-use purlin_metadata::{Command, Response};
+use purlin_metadata::{Cause, Command, Response};
 use purlin_settings::config::{ClusterProvisioning, TopicToCreate};
 use purlin_settings::topic::CLEANUP_POLICY;
 use purlin_storage::{read_small, replace_small};
@@ -139,9 +139,8 @@ impl Provisioner {
                 validate_only: false,
                 now: node.clock.now(),
             });
-            let response = node
-                .metadata
-                .propose(command)
+            let response = Cause::rule("the settings of a node declare it")
+                .scope(node.metadata.propose(command))
                 .await
                 .map_err(|error| format!("cannot create topics: {error}"))?;
             let Response::CreateTopics(results) = response else {

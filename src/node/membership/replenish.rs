@@ -6,8 +6,8 @@
 use purlin_base::env::coalesced_timer;
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::types::NodeId;
-use purlin_metadata::Command;
 use purlin_metadata::state::{AlterReassignments, replenish};
+use purlin_metadata::{Cause, Command};
 use std::time::Duration;
 
 /// Interval at which the controller raises replication factors to their targets.
@@ -29,7 +29,9 @@ pub(crate) async fn run(node: NodeId, metadata: purlin_metadata::Handle, mut shu
             }
             purlin_base::info!(partitions = partitions.len(), "raising replication factors");
             let command = AlterReassignments { partitions, allow_replication_factor_change: true };
-            if let Err(error) = metadata.propose(Command::AlterReassignments(command)).await {
+            let cause = Cause::rule("the replication factor grows as nodes join");
+            let proposal = metadata.propose(Command::AlterReassignments(command));
+            if let Err(error) = cause.scope(proposal).await {
                 purlin_base::warn!(%error, "cannot add the replicas yet; retrying");
             }
         }

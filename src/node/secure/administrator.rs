@@ -11,6 +11,7 @@ use crate::Error;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use purlin_base::env::{coalesced_timer, spawn};
+use purlin_metadata::Cause;
 use purlin_metadata::state::Endpoint;
 use purlin_rpc::{Declined, Payload, Peers};
 use purlin_security::access::{Change, Rules, ScramCredential, ScramMechanism};
@@ -83,7 +84,8 @@ impl Security {
             mechanism,
             credential: ScramCredential::generate(mechanism, password.expose()),
         });
-        metadata.alter_access(changes.into()).await.map_err(|error| {
+        let cause = Cause::rule("a node was told to set the administrator's password");
+        cause.scope(metadata.alter_access(changes.into())).await.map_err(|error| {
             Error::Metadata(format!("the user {NAME} was not created: {error}; repeat the command"))
         })?;
         purlin_base::info!(

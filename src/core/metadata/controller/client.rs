@@ -10,6 +10,7 @@ use super::super::{Error, wire};
 use super::service::Service;
 use crate::limits::{CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS};
 use crate::messages::control::{ControlCall, ControlResponse, Failure};
+use crate::{Cause, journal};
 use purlin_base::ordered::SortDyn as _;
 use purlin_base::types::NodeId;
 use std::sync::Arc;
@@ -67,6 +68,11 @@ impl ControllerClient {
         // That node asks the others in turn, because the controller that it knows comes from the
         // diverged log, and may be the node itself.
         let is_diverged = matches!(call, ControlCall::Diverged(_));
+        let call = match call.needs_cause() && journal::is_enabled(&self.proposer.publisher.image())
+        {
+            true => ControlCall::Caused(Cause::current().on(self.proposer.node_id), Box::new(call)),
+            false => call,
+        };
         let mut redirect: Option<Target> = None;
         let mut last_error = None;
         // Set when the known controller is unreachable, so that the next attempt asks another node.

@@ -29,7 +29,8 @@ use super::super::state::{
     Broker, ChangeFencing, Command, ElectLeaders, ElectionKind, FencingChange, Refusal,
     RegisterBroker, Response,
 };
-use super::super::{ControllerOptions, Delta, Error, Image};
+use super::super::{Cause, ControllerOptions, Delta, Error, Image};
+use super::fencing_reasons::{self, Evidence};
 use super::links::LinkWatch;
 use super::rebalancer::Rebalancer;
 use super::unconfirmed_brokers::UnconfirmedBrokers;
@@ -176,7 +177,7 @@ impl EventLoop {
         let postponed = AbortOnDrop(spawn::spawn("postponed moves", postponed));
         let mut changes = self.proposer.publisher.subscribe();
         let Some((image, _)) = changes.next().await else { return StopReason::EngineStopped };
-        let mut term_state = TermState::new(self, &image);
+        let mut term_state = TermState::new(self, term, &image);
         self.has_been_controller = true;
         let mut ticks = coalesced_timer::interval(Duration::from_millis(self.options.heartbeat_ms));
         // `disconnections` is `None` if this node has no network to other nodes. It then gets no
@@ -262,6 +263,8 @@ struct TermState {
     image: Arc<Image>,
     /// The fencing changes for the next proposal.
     pending_fencing: BTreeMap<NodeId, FencingChange>,
+    /// Why each broker in `pending_fencing` changes, for the history.
+    pending_reasons: BTreeMap<NodeId, String>,
     /// Whether a proposal of fencing changes is in flight.
     is_proposing_fencing: bool,
     /// Dropping this sender makes the proposal in flight stop waiting for leaders to drain.
@@ -291,7 +294,7 @@ fn broker_view(broker: &Broker, image: &Image) -> BrokerView {
 }
 
 impl TermState {
-    fn new(event_loop: &EventLoop, image: &Arc<Image>) -> Self {
+    fn new(event_loop: &EventLoop, term: u64, image: &Arc<Image>) -> Self {
         let options = &event_loop.options;
         let config = LivenessConfig {
             session_ms: options.session_timeout_ms,
@@ -299,6 +302,7 @@ impl TermState {
             repeat_ms: CONTROL_CALL_MS_MAX,
         };
         let predecessor = event_loop.contacts.take_predecessor();
+        event_loop.proposer.journal.record_election(term, predecessor.map(|(node, _)| node));
         let is_after_outage = predecessor.is_none() && !event_loop.has_been_controller;
         let mut this = Self {
             proposer: Arc::clone(&event_loop.proposer),
@@ -312,6 +316,7 @@ impl TermState {
             links: LinkWatch::new(Arc::clone(&event_loop.contacts)),
             image: Arc::clone(image),
             pending_fencing: BTreeMap::new(),
+            pending_reasons: BTreeMap::new(),
             is_proposing_fencing: false,
             cancel_drain: None,
             unconfirmed: UnconfirmedBrokers::default(),
@@ -361,13 +366,20 @@ impl TermState {
                         purlin_base::info!(node = %node_id, ?reason, "fencing a broker");
                     }
                     self.unconfirmed.confirm(node_id);
-                    self.edit_fencing_change(node_id, broker_epoch, |change| change.fenced = true);
+                    let reason = self.evidence_against(node_id).explain(reason);
+                    self.edit_fencing_change(node_id, broker_epoch, &reason, |change| {
+                        change.fenced = true
+                    });
                 }
                 Output::Unfence { node_id, broker_epoch } => {
-                    self.edit_fencing_change(node_id, broker_epoch, |change| change.fenced = false);
+                    let reason = fencing_reasons::READY_REASON;
+                    self.edit_fencing_change(node_id, broker_epoch, reason, |change| {
+                        change.fenced = false
+                    });
                 }
                 Output::GrantShutdown { node_id, broker_epoch } => {
-                    self.edit_fencing_change(node_id, broker_epoch, |change| {
+                    let reason = fencing_reasons::STOP_REASON;
+                    self.edit_fencing_change(node_id, broker_epoch, reason, |change| {
                         change.in_controlled_shutdown = true;
                     });
                 }
@@ -377,12 +389,24 @@ impl TermState {
         self.propose_fencing();
     }
 
+    fn evidence_against(&self, node_id: NodeId) -> Evidence {
+        let broker = self.image.broker(node_id);
+        Evidence {
+            session_ms: self.session_ms,
+            wants_shutdown: self.liveness.wants_shutdown(node_id),
+            has_handed_over: broker.is_some_and(|broker| broker.in_controlled_shutdown),
+            is_stalled: self.fitness.is_stalled(node_id),
+            is_unreachable: self.links.is_unreachable(node_id),
+        }
+    }
+
     /// Edits the broker's pending fencing change, which may fence it, unfence it, or begin or end
     /// its controlled shutdown.
     fn edit_fencing_change(
         &mut self,
         node_id: NodeId,
         broker_epoch: BrokerEpoch,
+        reason: &str,
         change: impl FnOnce(&mut FencingChange),
     ) {
         let Some(broker) = self.image.broker(node_id) else { return };
@@ -397,6 +421,7 @@ impl TermState {
             *pending = now;
         }
         change(pending);
+        self.pending_reasons.insert(node_id, reason.to_owned());
     }
 
     /// Proposes the pending fencing changes. Only one proposal is in flight, and changes that arise
@@ -425,6 +450,8 @@ impl TermState {
         let (cancel_drain, interrupted) = oneshot::channel();
         self.cancel_drain = only_stops.then_some(cancel_drain);
         let changes = std::mem::take(&mut self.pending_fencing).into_values().collect();
+        let cause =
+            Cause::of_nodes(std::mem::take(&mut self.pending_reasons).into_iter().collect());
         let proposer = Arc::clone(&self.proposer);
         self.jobs.push(Box::pin(async move {
             let command = Proposal::from(Command::ChangeFencing(ChangeFencing { changes }));
@@ -436,7 +463,7 @@ impl TermState {
             let (approved_transfers, _commit_lock) = prepared.unzip();
             let urgency = HandoverMode::Immediate(approved_transfers.unwrap_or_default());
             let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
-            match proposer.commit(command, urgency, within).await {
+            match cause.scope(proposer.commit(command, urgency, within)).await {
                 Ok(written) => {
                     if let Response::ChangeFencing(results) = written.response {
                         // The usual cause is that the broker has registered again meanwhile.
@@ -590,7 +617,8 @@ impl TermState {
             let demoted = self.fitness.demotes(image.state(), node);
             if demoted != broker.in_controlled_shutdown {
                 purlin_base::info!(%node, demoted, "the disk condition of a broker changed");
-                self.edit_fencing_change(node, broker.epoch, |change| {
+                let reason = fencing_reasons::of_demotion(demoted);
+                self.edit_fencing_change(node, broker.epoch, reason, |change| {
                     change.in_controlled_shutdown = demoted
                 });
                 self.propose_fencing();
@@ -637,7 +665,8 @@ impl TermState {
             self.deferred_registrations.keys().any(|id| *id != self.proposer.node_id);
         for id in self.unconfirmed.take_remaining().into_iter().filter(|_| is_reachable) {
             if let Some(epoch) = self.image.broker(id).map(|broker| broker.epoch) {
-                self.edit_fencing_change(id, epoch, |change| change.fenced = true);
+                let reason = fencing_reasons::ABSENT_REASON;
+                self.edit_fencing_change(id, epoch, reason, |change| change.fenced = true);
             }
         }
         self.propose_fencing();
@@ -653,7 +682,9 @@ impl TermState {
         let proposer = Arc::clone(&self.proposer);
         self.jobs.push(Box::pin(async move {
             let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
-            if let Err(error) = proposer.write(Extension::MoveLeaders(moves), within).await {
+            let cause = Cause::rule("the leader could not connect to its followers directly");
+            let writing = proposer.write(Extension::MoveLeaders(moves), within);
+            if let Err(error) = cause.scope(writing).await {
                 purlin_base::info!(%error, "leaders were not moved; trying again");
             }
             JobResult::Other

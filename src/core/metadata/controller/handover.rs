@@ -23,9 +23,11 @@ use super::super::state::{
 };
 use super::super::{Error, wire};
 use super::LocalNode;
+use super::fencing_reasons::STOP_REASON;
 use super::validator::while_leading;
 use crate::limits::{CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS};
 use crate::messages::control::{ControlCall, ControlResponse};
+use crate::state::events::Cause;
 use crate::state::handover::{ApprovedTransfers, DueTransfers, PlannedChange, Transfer};
 use futures::future::{join, join_all};
 use purlin_base::env::{coalesced_timer, spawn};
@@ -394,5 +396,9 @@ pub(super) async fn pass_on(
 ) -> Result<ProposalResult, Error> {
     let (change, approved_transfers) =
         PlannedChange::for_stopping_leader(proposer.publisher.image().state(), transfers);
-    proposer.commit(change.0, HandoverMode::Immediate(approved_transfers), CALL_TIMEOUT).await
+    let stopping = transfers.first().map(|transfer| (transfer.leader, STOP_REASON.to_owned()));
+    let mode = HandoverMode::Immediate(approved_transfers);
+    Cause::of_nodes(Vec::from_iter(stopping))
+        .scope(proposer.commit(change.0, mode, CALL_TIMEOUT))
+        .await
 }

@@ -18,13 +18,15 @@ pub(crate) mod succession;
 pub(crate) mod vote_move;
 
 use super::super::controller::proposer::Proposer;
-use super::super::raft::{Peer, raft_id};
+use super::super::raft::{Peer, node_id, raft_id};
 use super::super::state::State;
 use super::super::state::configs::voters;
 use super::validator::Validator;
 use crate::limits::MEMBERSHIP_CHANGE_MS_MAX;
 use crate::limits::quorum::REMOVAL_NOTICE_MS_MAX;
+use crate::state::events::{Cause, Draft, node_list};
 use openraft::ChangeMembers;
+use purlin_admin_api::events::{SubjectKind, kind};
 use purlin_base::env::coalesced_timer;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _, Tree as _};
 use purlin_base::types::NodeId;
@@ -368,9 +370,36 @@ pub(super) async fn withdraw_vote(proposer: &Proposer, node: NodeId) -> Option<M
     tokio::time::timeout(Duration::from_millis(MEMBERSHIP_CHANGE_MS_MAX), withdrawing).await.ok()
 }
 
+/// The voters, or during a change those from before it.
+fn voter_list(proposer: &Proposer) -> Vec<NodeId> {
+    let membership = proposer.raft.membership();
+    membership.get_joint_config().iter().take(1).flatten().copied().map(node_id).collect()
+}
+
+/// Records a committed change of the voters in the history.
+fn record_voters(proposer: &Proposer, earlier: &[NodeId], later: &BTreeSet<u64>) {
+    let later: Vec<NodeId> = later.iter().copied().map(node_id).collect();
+    if earlier == later.as_slice() {
+        return;
+    }
+    let image = proposer.publisher.image();
+    let state = image.state();
+    let reason = match earlier.iter().find(|id| !later.contains(id)) {
+        None => "the quorum had fewer voters than it should".to_owned(),
+        Some(id) if state.broker(*id).is_none() => format!("node {id} was removed"),
+        Some(id) if !state.is_active(*id) => format!("node {id} is down"),
+        Some(id) if state.broker_flags(*id).is_draining() => format!("node {id} is drained"),
+        Some(_) => "the number of voters, or their spread over the racks, required it".to_owned(),
+    };
+    let draft = Draft::new(kind::VOTERS_CHANGED, SubjectKind::Cluster, "");
+    let draft = draft.was(Some(node_list(earlier))).became(Some(node_list(&later)));
+    proposer.journal.record(Cause::current().unless_explained(reason), draft);
+}
+
 /// Returns whether the change was committed. After `false`, it may still commit later.
 async fn commit_change(proposer: &Proposer, change: Change) -> bool {
     purlin_base::info!(?change, "changing the members of the metadata quorum");
+    let earlier_voters = voter_list(proposer);
     let changing = async {
         let edit = match change.clone() {
             Change::Voters(voters) => return proposer.raft.change_voters(&voters).await,
@@ -385,7 +414,12 @@ async fn commit_change(proposer: &Proposer, change: Change) -> bool {
     };
     let within = Duration::from_millis(MEMBERSHIP_CHANGE_MS_MAX);
     let failure = match tokio::time::timeout(within, changing).await {
-        Ok(Ok(())) => return true,
+        Ok(Ok(())) => {
+            if let Change::Voters(voters) = &change {
+                record_voters(proposer, &earlier_voters, voters);
+            }
+            return true;
+        }
         Ok(Err(error)) => error,
         Err(_) => format!("nothing heard in {MEMBERSHIP_CHANGE_MS_MAX} ms"),
     };

@@ -16,6 +16,7 @@
 
 mod client;
 mod event_loop;
+mod fencing_reasons;
 pub(crate) mod handover;
 mod links;
 pub(super) mod membership;

@@ -8,14 +8,14 @@
 //! their successors have caught up.
 
 use super::handover::Handovers;
-use crate::Error;
+use crate::journal::Journal;
 use crate::limits::{METADATA_PROPOSALS_MAX, METADATA_QUORUM_CHECK_MS};
-use crate::peers::Peers;
 use crate::publisher::Publisher;
 use crate::raft::{self, LogView};
 use crate::state::handover::ApprovedTransfers;
 use crate::state::proposal::Proposal;
 use crate::state::{Response, codec};
+use crate::{Error, MetadataOptions};
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{LinearizerOption, ServerState};
 use purlin_base::types::{ClusterId, NodeId};
@@ -55,6 +55,8 @@ pub(crate) struct Proposer {
     pub(crate) publisher: Arc<Publisher>,
     /// Drains the partition leaders that a proposal replaces.
     pub(crate) handovers: Handovers,
+    /// Attributes each proposal, and queues this node's other events.
+    pub(crate) journal: Arc<Journal>,
     /// How long a leader may go without a quorum's responses before it stops acting as one.
     quorum_silence_ms_max: u64,
     /// Held while a change of the quorum's members is decided and made.
@@ -85,22 +87,23 @@ pub(crate) fn check_size(command: &impl serde::Serialize) -> Result<(), Error> {
 
 impl Proposer {
     pub(crate) fn new(
-        cluster_id: ClusterId,
-        node_id: NodeId,
+        options: &MetadataOptions,
         raft: raft::Raft,
         log: LogView,
         publisher: Arc<Publisher>,
-        peers: Arc<dyn Peers>,
         quorum_silence_ms_max: u64,
     ) -> Self {
         let proposal_permits = Semaphore::new(METADATA_PROPOSALS_MAX);
         let stopped = AtomicBool::new(false);
+        let node_id = options.node_id;
+        let journal = Journal::new(node_id, Arc::clone(&options.clock), Arc::clone(&publisher));
         Self {
-            cluster_id,
+            cluster_id: options.cluster_id,
             node_id,
             raft,
             log,
-            handovers: Handovers::new(node_id, Arc::clone(&publisher), peers),
+            handovers: Handovers::new(node_id, Arc::clone(&publisher), Arc::clone(&options.peers)),
+            journal: Arc::new(journal),
             publisher,
             quorum_silence_ms_max,
             membership_lock: Mutex::default(),
@@ -222,6 +225,7 @@ impl Proposer {
             self.publisher.image().state(),
             approved_transfers.unwrap_or_default(),
         );
+        let command = self.journal.attribute(command);
         check_size(&command)?;
         let is_replaced = || self.log.is_stalled() && !self.leads();
         if is_replaced() {

@@ -11,7 +11,7 @@ use super::super::session_lease::confirmation_age_ms_max;
 use super::super::state::handover::preparation::{HandoverRequest, Readiness};
 use super::super::state::proposal::Extension;
 use super::super::state::{AdmitNode, Command, ElectionKind, RegisterBroker, Response};
-use super::super::{ControllerOptions, Error};
+use super::super::{Cause, ControllerOptions, Error};
 use super::event_loop::{EventLoop, Message, Reply};
 use super::handover::{self, Handovers};
 use super::membership::succession::Succession;
@@ -119,7 +119,11 @@ impl Service {
 
     /// Responds to a call. Most calls fail unless this node is the controller.
     pub(crate) async fn respond(&self, call: ControlCall) -> ControlResponse {
-        let mut failure = match self.dispatch(call).await {
+        let (cause, call) = match call {
+            ControlCall::Caused(cause, call) => (cause, *call),
+            call => (Cause::default(), call),
+        };
+        let mut failure = match cause.scope(self.dispatch(call)).await {
             Ok(response) => return response,
             Err(error) => Failure::of(&error),
         };
@@ -233,6 +237,9 @@ impl Service {
             }
             // The controller announces that it gives up its role.
             ControlCall::Release(release) => {
+                self.proposer
+                    .journal
+                    .note_release(self.proposer.raft.roles().vote.leader_id().term);
                 self.voter.note_release(release);
                 Ok(ControlResponse::ReleaseNoted)
             }

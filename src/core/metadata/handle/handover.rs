@@ -12,6 +12,7 @@ use crate::controller::membership::succession::SuccessorCriteria;
 use crate::controller::proposer::Proposer;
 use crate::limits::{CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS, METADATA_PROPOSAL_TIMEOUT_MS};
 use crate::messages::control::{ControlCall, ControlResponse};
+use crate::state::events::Cause;
 use crate::state::handover::Transfer;
 use crate::state::handover::stop::Collection;
 use futures::future::BoxFuture;
@@ -122,11 +123,9 @@ impl<'a> HandoverClient<'a> {
             if self.proposer.leads() {
                 // A failure is ignored: the node stops anyway, and the other voters then elect a
                 // controller.
-                let _ = timeout(
-                    CONTROL_CALL_TIMEOUT,
-                    succession.transfer_leadership(SuccessorCriteria::Survivor),
-                )
-                .await;
+                let cause = Cause::rule("the controller was stopped on purpose");
+                let transfer = succession.transfer_leadership(SuccessorCriteria::Survivor);
+                let _ = timeout(CONTROL_CALL_TIMEOUT, cause.scope(transfer)).await;
             }
         })
     }

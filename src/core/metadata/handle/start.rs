@@ -89,6 +89,7 @@ async fn start_member(options: MetadataOptions, pause: PausePolicy) -> Result<Ha
     track_controller(&handle.0.proposer);
     handle.0.voter.start(&handle.image()).await;
     handle.watch_disconnections(&options);
+    handle.commit_queued_events();
     handle.lead_if_alone().await?;
     Ok(handle)
 }
@@ -101,15 +102,12 @@ impl Handle {
         is_paused: bool,
     ) -> Self {
         let cluster_id = options.cluster_id;
-        let node_id = options.node_id;
         // A Raft leader that has lost its quorum stops acting as the controller after two session
         // timeouts, which is also when a broker counts as isolated.
         let quorum_ms_max = options.controller.session_timeout_ms.saturating_mul(2);
         let engine = running.raft.clone();
         let log = running.log();
-        let peers = Arc::clone(&options.peers);
-        let proposer =
-            Proposer::new(cluster_id, node_id, engine, log, publisher, peers, quorum_ms_max);
+        let proposer = Proposer::new(options, engine, log, publisher, quorum_ms_max);
         let proposer = Arc::new(if is_paused { proposer.paused() } else { proposer });
         let control_service = Arc::new(controller::Service::start(
             Arc::clone(&proposer),

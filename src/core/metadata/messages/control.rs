@@ -14,6 +14,7 @@ use super::super::state::handover::preparation::Readiness;
 use super::super::state::rebalance::Change;
 use super::super::state::recovery::LogReports;
 use super::super::state::{Command, Refusal, RegisterBroker, Response, bucket};
+use crate::state::events::{Cause, Occurrence};
 use crate::state::handover::Transfer;
 use crate::state::proposal::Extension;
 use purlin_admin_api::quorum::{ControllerMove, ControllerOutcome, MoveOutcome, VoteMove};
@@ -187,9 +188,28 @@ pub(crate) enum ControlCall {
     },
     /// Tells each voter that the controller gives up its role. It needs `Feature::LeaderTransfer`.
     Release(Release),
+    /// Wraps a call with who or which rule makes it. It needs `Feature::EventHistory`.
+    Caused(Cause, Box<ControlCall>),
+    /// Proposes events that happened outside the metadata. The response is `Proposed`. It needs
+    /// `Feature::EventHistory`.
+    RecordEvents(Vec<Occurrence>),
 }
 
 impl ControlCall {
+    /// Whether the history attributes what the call changes to the caller's cause.
+    pub(crate) fn needs_cause(&self) -> bool {
+        matches!(
+            self,
+            Self::Propose(_)
+                | Self::SetNamedConfigs(_)
+                | Self::Rebalance(_)
+                | Self::AlterAccess(_)
+                | Self::Mirror(_)
+                | Self::MoveVote { .. }
+                | Self::MoveController { .. }
+        )
+    }
+
     /// Converts a call into the Raft entry that the controller proposes for it without validation.
     /// Returns `None` for a call that needs its own arm in the controller's service.
     pub(crate) fn into_extension(self) -> Option<Extension> {
@@ -199,6 +219,7 @@ impl ControlCall {
             Self::Bucket(change) => Some(Extension::Bucket(change)),
             Self::Mirror(change) => Some(Extension::Mirror(change)),
             Self::Diverged(node) => Some(Extension::Diverged(node)),
+            Self::RecordEvents(occurrences) => Some(Extension::RecordEvents(occurrences)),
             Self::Propose(..)
             | Self::Heartbeat(..)
             | Self::Register(..)
@@ -219,7 +240,8 @@ impl ControlCall {
             | Self::Collect { .. }
             | Self::MoveVote { .. }
             | Self::MoveController { .. }
-            | Self::Release(..) => None,
+            | Self::Release(..)
+            | Self::Caused(..) => None,
         }
     }
 }

@@ -10,9 +10,11 @@ use super::disk_full::DiskFullRetry;
 use super::snapshots::{self, Snapshots};
 use super::store::{AppliedState, Step, StoreWriter};
 use super::write_timer::WriteTimer;
+use crate::journal;
 use crate::messages::types::{
     EngineSnapshotMeta, Entry, LogId, Membership, Snapshot, SnapshotMeta, TypeConfig,
 };
+use crate::state::proposal::{Extension, Proposal};
 use futures::{Stream, TryStreamExt as _};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, StoredMembership};
@@ -132,7 +134,20 @@ impl RaftStateMachine<TypeConfig> for Machine {
         spawn::in_place(|| {
             for (entry, responder) in entries {
                 let mut delta = Delta::default();
+                // Only the process that proposed an entry has its responder. So an event is logged
+                // on one node, and not again when the entry is replayed.
+                let logs_events = responder.is_some()
+                    && matches!(
+                        entry.payload,
+                        EntryPayload::Normal(Proposal::Extension(Extension::Caused(..)))
+                    );
+                let last_event = logs_events.then(|| after.state.history().latest());
                 let response = apply_entry(&mut after, entry, &mut delta);
+                if let Some(last_event) = last_event {
+                    for (_, event) in after.state.history().after(last_event) {
+                        journal::log(event);
+                    }
+                }
                 responses.extend(responder.map(|responder| (responder, response)));
                 merged_delta.merge(delta);
             }

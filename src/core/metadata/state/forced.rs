@@ -105,6 +105,7 @@ pub fn separate(
 ) -> State {
     let mut copy = before.clone();
     mirror::disconnect(&mut copy);
+    copy.history = Default::default();
     for node in before.nodes() {
         copy.nodes.update(Node { rpc: String::new(), ..Node::clone(node) });
     }

@@ -52,6 +52,7 @@ mod dispatch;
 mod diverged;
 mod election;
 mod elections;
+pub mod events;
 pub mod features;
 mod first_epochs;
 pub mod forced;

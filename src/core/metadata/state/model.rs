@@ -65,6 +65,8 @@ pub struct State {
     pub(super) access: Arc<Rules>,
     /// The mirrors, which copy topics from other clusters.
     pub(super) mirrors: super::mirror::Mirrors,
+    /// The newest events. No rule reads them.
+    pub(super) history: super::events::History,
     /// The number of partitions of all topics. It is derived from `topics`.
     pub(super) partition_count: usize,
     /// The changes of leader that the Raft entry being applied allows, if it restricts them. The
@@ -95,6 +97,7 @@ impl Default for State {
             receipts: Arc::default(),
             access: Arc::default(),
             mirrors: Default::default(),
+            history: Default::default(),
             partition_count: 0,
             approved_transfers: None,
         }

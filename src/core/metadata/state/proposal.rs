@@ -8,6 +8,7 @@
 use super::bounds::{self, AdvanceBounds};
 use super::configs::ConfigUpdate;
 use super::configs::named::{self, NamedUpdate};
+use super::events::{self, Occurrence, Origin};
 use super::handover::ApprovedTransfers;
 use super::links::{self, LeaderMove};
 use super::recovery::{self, ElectRecovered};
@@ -71,6 +72,10 @@ pub(crate) enum Extension {
     AddTopicsThatGrow(WithPins<AddedTopic>, Vec<Option<i16>>),
     /// Raises a metadata version that is too old to run. See [`super::migration`].
     Migrate,
+    /// Wraps a proposal with its time and cause, so that the history records what it changes.
+    Caused(Origin, Box<Proposal>),
+    /// Adds events that happened outside the metadata to the history.
+    RecordEvents(Vec<Occurrence>),
 }
 
 /// openraft logs this text, so it must not show the secrets in a command.
@@ -92,6 +97,7 @@ impl Proposal {
             | Extension::Rebalance(rebalance::Change::KeepFactor { .. }) => {
                 Some(Feature::GrowingReplication)
             }
+            Extension::RecordEvents(_) => Some(Feature::EventHistory),
             _ => None,
         }
     }
@@ -100,7 +106,11 @@ impl Proposal {
     /// whether this kind of proposal has one.
     pub(crate) fn clear_login(&mut self) -> bool {
         use super::mirror::Step;
-        let Self::Extension(Extension::Mirror(change)) = self else { return false };
+        let change = match self {
+            Self::Extension(Extension::Mirror(change)) => change,
+            Self::Extension(Extension::Caused(_, proposal)) => return proposal.clear_login(),
+            _ => return false,
+        };
         match &mut change.step {
             Step::Create(mirror, _) | Step::FailBack(mirror, ..) => mirror.settings.login.0.clear(),
             Step::Configure(settings) => settings.login.0.clear(),
@@ -111,7 +121,7 @@ impl Proposal {
 
     /// Whether the proposal can take an access right away from someone.
     pub(crate) fn changes_access(&self) -> bool {
-        let Self::Extension(extension) = self else { return false };
+        let Self::Extension(extension) = self.inner() else { return false };
         match extension {
             Extension::AlterAccess(_) => true,
             Extension::Mirror(change) => matches!(change.step, super::mirror::Step::Access(_)),
@@ -119,7 +129,6 @@ impl Proposal {
                 let name = ACL_GROUPS_ENABLE.name;
                 update.before.get(name) != update.after.get(name)
             }),
-            Extension::Cleared(_, proposal) => proposal.changes_access(),
             _ => false,
         }
     }
@@ -183,6 +192,13 @@ impl Proposal {
             Extension::Cleared(approved_transfers, proposal) => {
                 return approved_transfers.apply(*proposal, state, index, delta);
             }
+            Extension::Caused(origin, proposal) => {
+                return events::apply(&origin, *proposal, state, index, delta);
+            }
+            Extension::RecordEvents(occurrences) => {
+                events::record(state, index, occurrences);
+                Vec::new()
+            }
             Extension::ElectRecovered(command) => {
                 return Response::ElectLeaders(recovery::elect(state, command, delta));
             }
@@ -242,6 +258,8 @@ impl<'de> Visitor<'de> for ProposalVisitor {
                 Extension::SetConfigs(_)
                     | Extension::Rebalance(rebalance::Change::Heal(_))
                     | Extension::Cleared(..)
+                    | Extension::Caused(..)
+                    | Extension::RecordEvents(_)
             );
             if Mutant::ExtensionsUndecodable.is_active() && !precedes_readiness {
                 return Err(serde::de::Error::custom("unknown command"));

@@ -3,6 +3,8 @@
 //!
 //! ```text
 //! key                                value
+//! 'E' class u8                       time of the class's newest discarded event, if there is one
+//! 'E' class u8, sequence u64         event
 //! 'N' kind, name                     a mirror's notes
 //! 'T' topic id 16, partition u32     tombstone horizon
 //! 'Y' topic id 16                    fence after a mirror's failover
@@ -61,7 +63,7 @@ use super::rebalance::{Healing, PinMap, Pins, Rebalancing};
 use super::receipts::Receipts;
 use super::record_format::VERSION;
 use super::recovery::RiskyElection;
-use super::{access, deletions, first_epochs, topics};
+use super::{access, deletions, events, first_epochs, topics};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::bounds::LogBounds;
 use purlin_base::types::{
@@ -263,6 +265,13 @@ fn replenish_key(topic: TopicId) -> Vec<u8> {
 
 /// Passes every record of a state to `each`, always in the same order.
 pub fn visit(state: &State, mut each: impl FnMut(Vec<u8>, Vec<u8>)) {
+    visit_without_history(state, &mut each);
+    for record in state.history.changes_since(&Default::default()) {
+        each(record.key, record.after.unwrap_or_default());
+    }
+}
+
+fn visit_without_history(state: &State, mut each: impl FnMut(Vec<u8>, Vec<u8>)) {
     for broker in state.brokers() {
         each(broker_key(broker.id), codec::encode(VERSION, &**broker));
     }
@@ -462,13 +471,15 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
     out.extend(after.deletions.changes_since(&before.deletions));
     out.extend(after.first_epochs.changes_since(&before.first_epochs));
     out.extend(mirrors::changes(&before.mirrors, &after.mirrors));
+    out.extend(after.history.changes_since(&before.history));
     out
 }
 
-/// The sum of all records' fingerprints. It is equal on nodes that have the same state.
+/// The sum of the records' fingerprints. It is equal on nodes that have the same state. The history
+/// is left out, because releases may word an event differently.
 pub(crate) fn digest(state: &State) -> u64 {
     let mut sum = 0u64;
-    visit(state, |key, value| sum = sum.wrapping_add(fingerprint(&key, &value)));
+    visit_without_history(state, |key, value| sum = sum.wrapping_add(fingerprint(&key, &value)));
     sum
 }
 
@@ -638,6 +649,7 @@ impl Loader {
             | mirrors::NOTES_KEY) => {
                 mirrors::load(&mut self.state.mirrors, key, value).map_err(value_error)?
             }
+            &events::KEY => self.state.history.load(rest, value).map_err(value_error)?,
             &access::KEY => access::load(&mut self.state, key, value).map_err(value_error)?,
             _ => return Err(unknown()),
         }

@@ -29,7 +29,7 @@ use futures::future::BoxFuture;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::{Offset, PartitionId, TopicId};
 use purlin_metadata::state::mirror::{Intake, Link, Mirror, NoteKind, Phase, Settings, Step};
-use purlin_metadata::{Image, state};
+use purlin_metadata::{Cause, Image, state};
 use purlin_security::access::{Operation, Resource, Session, audit};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -107,12 +107,15 @@ async fn authorise_and_run(
             format!("{} needs {operation} on the cluster", session.principal),
         ));
     }
-    let outcome =
-        timeout(COMMAND_TIMEOUT, run(&Task::new(node, &mirror), command, change.is_some()))
-            .await
-            .unwrap_or_else(|_| {
-                fail("the command timed out, and may have taken effect; see purlin mirror list")
-            });
+    let cause = if change.is_some() { Cause::user(session, None) } else { Cause::default() };
+    let outcome = timeout(
+        COMMAND_TIMEOUT,
+        cause.scope(run(&Task::new(node, &mirror), command, change.is_some())),
+    )
+    .await
+    .unwrap_or_else(|_| {
+        fail("the command timed out, and may have taken effect; see purlin mirror list")
+    });
     if let Some(request) = change {
         audit::attempted(
             session,

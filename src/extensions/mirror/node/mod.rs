@@ -20,8 +20,8 @@ use purlin_base::env::spawn;
 use purlin_base::env::sync::{Mutex, MutexGuard};
 use purlin_base::types::TimestampMs;
 use purlin_broker::handles::Handles;
-use purlin_metadata::Image;
 use purlin_metadata::state::mirror::{Change, Mirror, Phase, Step};
+use purlin_metadata::{Cause, Image};
 use purlin_rpc::{Declined, Payload};
 use purlin_tiering::Tiering;
 use std::collections::BTreeMap;
@@ -105,7 +105,9 @@ impl Node {
     where
         F: Future<Output = Result<T, purlin_metadata::Error>> + Send + 'static,
     {
-        Ok(spawn::run_on(self.host.peers.control(), "mirror", call(self.host.metadata.clone()))
+        let cause = Cause::current().unless_explained("a mirror follows its source");
+        let call = cause.scope(call(self.host.metadata.clone()));
+        Ok(spawn::run_on(self.host.peers.control(), "mirror", call)
             .await
             .ok_or(purlin_metadata::Error::Stopped)??)
     }

@@ -10,7 +10,9 @@ use crate::body::to_json;
 use crate::route::{Op, Route};
 use crate::state::{Change, Error, Outcome, View, code};
 use crate::work::WorkerPools;
+use purlin_admin_api::events::{SubjectKind, kind};
 use purlin_coordinator::Coordinators;
+use purlin_metadata::Draft;
 use std::sync::Arc;
 use tokio::time::Instant;
 
@@ -25,9 +27,17 @@ pub(super) struct RequestHandler<'a> {
     /// What the caller's ACLs allow.
     pub(super) rights: Rights,
     pub(super) user: &'a str,
+    /// Adds a change that the caller has made to the cluster's history.
+    pub(super) record: &'a (dyn Fn(Draft) + Sync),
     pub(super) coordinators: &'a Coordinators,
     pub(super) body: &'a str,
     pub(super) deadline: Instant,
+}
+
+/// Begins an event about a subject, or about the whole registry if `scope` is empty.
+fn event(kind: &str, scope: &str) -> Draft {
+    let subject = if scope.is_empty() { SubjectKind::Cluster } else { SubjectKind::Schema };
+    Draft::new(kind, subject, scope)
 }
 
 impl RequestHandler<'_> {
@@ -48,13 +58,13 @@ impl RequestHandler<'_> {
             Op::Check(subject, version) => self.check(subject, *version).await,
             Op::DeleteSubject(subject) => {
                 let change = || Change::DeleteSubject { subject: Arc::clone(subject), permanent };
-                Ok(to_json(&self.delete(&change).await?))
+                Ok(to_json(&self.delete(subject, &change).await?))
             }
             Op::DeleteVersion(subject, version) => {
                 let version = *version;
                 let change =
                     || Change::DeleteVersion { subject: Arc::clone(subject), version, permanent };
-                Ok(to_json(&self.delete(&change).await?.first()))
+                Ok(to_json(&self.delete(subject, &change).await?.first()))
             }
             Op::Config(scope, verb) => self.config(scope, *verb).await,
             Op::Mode(scope, verb) => self.mode(scope, *verb).await,
@@ -65,13 +75,24 @@ impl RequestHandler<'_> {
 
     /// Writes a deletion, and repeats it while versions remain, because one write deletes only a
     /// limited number. Returns the deleted version numbers.
-    async fn delete(&self, change: &(dyn Fn() -> Change + Sync)) -> Result<Vec<i32>, Error> {
+    async fn delete(
+        &self,
+        subject: &str,
+        change: &(dyn Fn() -> Change + Sync),
+    ) -> Result<Vec<i32>, Error> {
         let mut all = Vec::new();
         while let Outcome::Deleted { versions, has_more } = self.view.write(change()).await? {
             all.extend(versions);
             if !has_more {
                 break;
             }
+        }
+        if !all.is_empty() {
+            let how = if self.route.flag("permanent") { "deleted permanently" } else { "deleted" };
+            let plural = if all.len() == 1 { "" } else { "s" };
+            let versions = all.iter().map(i32::to_string).collect::<Vec<_>>().join(", ");
+            let draft = event(kind::SCHEMA_CHANGED, subject).detail(how);
+            (self.record)(draft.was(Some(format!("version{plural} {versions}"))));
         }
         Ok(all)
     }

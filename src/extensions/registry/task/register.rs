@@ -1,8 +1,8 @@
 //! Serves the schema registry's requests that carry a schema: registration, look-up and
 //! compatibility tests.
 
-use super::RequestHandler;
 use super::read::{Item, no_schema};
+use super::{RequestHandler, event};
 use crate::body::{from_json, timed_out};
 use crate::limits::MESSAGES_MAX;
 use crate::resolved_schema::ResolvedSchema;
@@ -13,6 +13,7 @@ use crate::state::{
     Change, CheckedState, Config, Content, Error, Mode, Outcome, Registration, Selector, Store,
     VersionEntry, View, check_mode, code,
 };
+use purlin_admin_api::events::kind;
 use purlin_schema::limits::{REFERENCES_MAX, TEXT_BYTES_MAX};
 use purlin_schema::{Format, Guid, Level, Reference, Schema};
 use purlin_security::access::{Operation, Principal, Resource};
@@ -401,6 +402,9 @@ impl RequestHandler<'_> {
         };
         Ok(match self.view.write(Change::Register(Box::new(registration))).await? {
             Outcome::Registered(version) => {
+                let registered = format!("version {} with id {}", version.version, version.id);
+                let draft = event(kind::SCHEMA_CHANGED, subject).detail("registered");
+                (self.record)(draft.became(Some(registered)));
                 Some(Item { id: version.id, version: Some(version), guid, content })
             }
             _ => None,

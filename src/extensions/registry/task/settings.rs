@@ -1,11 +1,12 @@
 //! Serves the schema registry's `/config` and `/mode`, which read and change the settings of a
 //! *scope*: a subject, a context (a namespace of subjects) or the whole registry.
 
-use super::RequestHandler;
+use super::{RequestHandler, event};
 use crate::body::{from_json, to_json};
 use crate::route::Verb;
 use crate::state::subject::Name;
 use crate::state::{Change, Config, Error, Mode, Store, code};
+use purlin_admin_api::events::kind;
 use purlin_schema::{Level, Policy};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
@@ -94,6 +95,26 @@ impl RequestHandler<'_> {
         }
     }
 
+    /// Writes the change of a setting, and records an event if its `stored` text changes.
+    async fn write_setting(
+        &self,
+        name: &str,
+        scope: &str,
+        change: Change,
+        stored: &(dyn Fn(&Store) -> Option<String> + Sync),
+    ) -> Result<(), Error> {
+        let earlier = self.view.read(|store| Ok(stored(store)))?;
+        self.view.write(change).await?;
+        if let Ok(later) = self.view.read(|store| Ok(stored(store)))
+            && later != earlier
+        {
+            (self.record)(
+                event(kind::CONFIG_CHANGED, scope).detail(name).was(earlier).became(later),
+            );
+        }
+        Ok(())
+    }
+
     pub(crate) async fn config(&self, scope: &Name, verb: Verb) -> Result<String, Error> {
         let current = |store: &Store| {
             self.check_present(scope, verb, store.own_config(scope).is_some(), code::NO_CONFIG)?;
@@ -104,7 +125,9 @@ impl RequestHandler<'_> {
             Verb::Put => read_config(self.body).map(|(config, echo)| (Some(config), echo))?,
             Verb::Delete => (None, self.view.read(current)?),
         };
-        self.view.write(Change::Config { scope: Arc::clone(scope), config }).await?;
+        let change = Change::Config { scope: Arc::clone(scope), config };
+        let stored = |store: &Store| store.own_config(scope).map(|config| to_json(&config));
+        self.write_setting("schema config", scope, change, &stored).await?;
         Ok(response)
     }
 
@@ -118,7 +141,10 @@ impl RequestHandler<'_> {
         if verb != Verb::Get {
             let mode = (verb == Verb::Put).then_some(shown);
             let force = self.route.flag("force");
-            self.view.write(Change::Mode { scope: Arc::clone(scope), mode, force }).await?;
+            let change = Change::Mode { scope: Arc::clone(scope), mode, force };
+            let name = |mode: Mode| to_json(&mode).trim_matches('"').to_owned();
+            let stored = |store: &Store| store.own_mode(scope).map(name);
+            self.write_setting("schema mode", scope, change, &stored).await?;
         }
         Ok(json!({ "mode": shown }).to_string())
     }

@@ -4,10 +4,11 @@
 //! so an entry always follows the entries that it depends on. That holds even if the registry
 //! changes between two pages.
 
-use super::RequestHandler;
+use super::{RequestHandler, event};
 use crate::body::{from_json, to_json};
 use crate::state::limits::ENTRIES_PER_STEP_MAX;
 use crate::state::{Change, Entry, Error, Outcome, code};
+use purlin_admin_api::events::kind;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -69,7 +70,11 @@ impl RequestHandler<'_> {
         let imported = match self.route.flag("dryRun") {
             true => self.view.read(|store| store.check_import(entries))?,
             false => match self.view.write(Change::Import(entries)).await? {
-                Outcome::Imported(imported) => imported,
+                Outcome::Imported(imported @ 1..) => {
+                    let detail = format!("{imported} entries imported into the schema registry");
+                    (self.record)(event(kind::SCHEMA_CHANGED, "").detail(detail));
+                    imported
+                }
                 _ => 0,
             },
         };

@@ -1,7 +1,7 @@
 //! Where the coordinators read metadata: the quorum, or the deterministic simulation.
 
 use super::simulation::SimulatedEnvironment;
-use purlin_metadata::{Command, Image, Response, Subscription};
+use purlin_metadata::{Cause, Command, Draft, Image, Response, Subscription};
 use std::sync::Arc;
 
 /// The part of `purlin_metadata::Handle` that coordinators use.
@@ -35,6 +35,13 @@ impl Source {
         match self {
             Self::Quorum(handle) => Some(handle.subscribe()),
             Self::Simulated(_) => None,
+        }
+    }
+
+    /// Adds an event to the cluster's history, which the simulation does not keep.
+    pub(crate) fn record(&self, cause: Cause, draft: Draft) {
+        if let Self::Quorum(handle) = self {
+            handle.record(cause, draft);
         }
     }
 

@@ -10,11 +10,12 @@ use crate::runtime::topics::ImageTopics;
 use crate::runtime::{Driver, Runtime};
 use crate::txn::{Completion, Config, Request, TxnShard};
 use futures::future::{BoxFuture, join_all};
+use purlin_admin_api::events::{SubjectKind, kind};
 use purlin_base::env::backoff::Backoff;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{LeaderEpoch, NodeId, TopicPartition};
-use purlin_metadata::Image;
+use purlin_metadata::{Cause, Draft, Image};
 use purlin_replication::partition::late::Moment;
 use purlin_replication::partition::{self, Marker, Partition};
 use purlin_storage::AppendError;
@@ -48,7 +49,8 @@ impl Driver<TxnShard> for Markers {
     }
 
     fn perform(&self, completion: Completion, epoch: LeaderEpoch) -> BoxFuture<'_, Request> {
-        let Completion { id, producer, commit, bumps_epoch, mut partitions } = completion;
+        let Completion { id, producer, commit, bumps_epoch, mut partitions, exceeded_timeout_ms } =
+            completion;
         // A `Mutant` is a deliberate bug that tests turn on, to prove that they would detect it.
         let marker = Marker {
             producer_id: producer.id,
@@ -58,6 +60,13 @@ impl Driver<TxnShard> for Markers {
             bumps_epoch,
         };
         Box::pin(async move {
+            if let Some(timeout_ms) = exceeded_timeout_ms {
+                let reason =
+                    format!("its producer did not end it within its timeout of {timeout_ms} ms");
+                let draft = Draft::new(kind::TRANSACTION_TIMED_OUT, SubjectKind::Transaction, &id)
+                    .detail(format!("producer {}", producer.id));
+                self.groups.local.metadata.record(Cause::rule(reason), draft);
+            }
             if Mutant::CommitTorn.is_active() && partitions.len() > 1 {
                 let torn = partitions.split_off(partitions.len() - 1);
                 self.deliver(&Marker { commit: false, ..marker }, torn).await;

@@ -89,4 +89,6 @@ pub(crate) struct Completion {
     /// Whether the epoch is one above that of the transaction's records.
     pub(crate) bumps_epoch: bool,
     pub(crate) partitions: Vec<TopicPartition>,
+    /// The transaction's timeout, if it is aborted because that has just run out.
+    pub(crate) exceeded_timeout_ms: Option<i32>,
 }

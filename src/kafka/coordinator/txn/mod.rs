@@ -210,6 +210,7 @@ impl TxnShard {
                 commit: stored.state == State::PrepareCommit,
                 bumps_epoch: stored.version >= transitions::TRANSACTION_VERSION_2,
                 partitions: stored.partitions.iter().cloned().collect(),
+                exceeded_timeout_ms: None,
             });
         }
         let limit_ms = match stored.state {
@@ -221,6 +222,15 @@ impl TxnShard {
             (txn_entry.due_ms, txn_entry.touched_ms) = (Some(due_ms), step.now.monotonic_ms);
         }
         self.timers.insert((due_ms, id));
+    }
+
+    /// Aborts a transaction that has outlasted its timeout.
+    fn time_out(&mut self, step: &mut Step, id: &Str, open: Transaction) {
+        let timeout_ms = open.timeout_ms;
+        self.fence(step, id, open, true);
+        if let Some(abort) = step.output.effects.last_mut() {
+            abort.exceeded_timeout_ms = Some(timeout_ms);
+        }
     }
 
     /// Deletes an unused id whose timer has fired, or sets the timer again. The timer may have
@@ -355,7 +365,7 @@ impl Machine for TxnShard {
             let due = due.filter(|_| step.bytes < GROUP_STEP_BYTES);
             let Some((due_ms, id)) = due.cloned() else { break };
             match self.get(&id).filter(|stored| stored.state == State::Ongoing).cloned() {
-                Some(open) => self.fence(&mut step, &id, open, true),
+                Some(open) => self.time_out(&mut step, &id, open),
                 None => self.expire(&mut step, (due_ms, id)),
             }
         }

@@ -11,10 +11,10 @@
 
 use super::vote_move::MoveRefusal;
 use super::{View, cluster_view};
-use crate::Error;
 use crate::controller::proposer::Proposer;
 use crate::limits::{CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS, MEMBERSHIP_CHANGE_MS_MAX};
 use crate::raft::{Voter, node_id, raft_id};
+use crate::{Cause, Error};
 use purlin_admin_api::quorum::{ControllerMove, ControllerOutcome};
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::NodeId;
@@ -168,7 +168,11 @@ impl Succession {
     /// the successor fails, that may be any voter.
     pub(super) async fn transfer_role_to(&self, successor: u64) -> Option<u64> {
         purlin_base::info!(successor, "handing over the controller's role");
-        self.voter.transfer_to(successor).await
+        let next = self.voter.transfer_to(successor).await;
+        if let Some(next) = next.map(node_id).filter(|next| *next != self.proposer.node_id) {
+            self.proposer.journal.record_handover(next);
+        }
+        next
     }
 
     /// Gives up the role if this node should, and can. The caller holds the membership lock.
@@ -182,7 +186,8 @@ impl Succession {
             && let Ok(successor) = self.find(view, SuccessorCriteria::Any).await
         {
             *self.last_resigned_at.lock() = Some(Instant::now());
-            self.transfer_role_to(successor).await;
+            let cause = Cause::rule("the controller is drained, or has lost its vote");
+            cause.scope(self.transfer_role_to(successor)).await;
         }
     }
 

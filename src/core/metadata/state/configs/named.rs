@@ -34,6 +34,10 @@ pub struct NamedUpdate {
 }
 
 impl NamedUpdate {
+    pub(in crate::state) fn resource(&self) -> &NamedResource {
+        &self.resource
+    }
+
     /// Whether the update gives configs to a resource that had none.
     pub fn creates_resource(&self) -> bool {
         self.before.is_empty() && !self.after.is_empty()

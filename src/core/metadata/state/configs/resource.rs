@@ -69,7 +69,7 @@ impl NamedResource {
     }
 
     /// The definitions of all configs that this kind of resource can have.
-    pub(super) fn rows(&self) -> &'static [Setting] {
+    pub(in crate::state) fn rows(&self) -> &'static [Setting] {
         match self {
             Self::Group(_) => purlin_settings::GROUP,
             Self::ClientMetrics(_) => group::CLIENT_METRICS,

@@ -188,10 +188,12 @@ impl Proposal {
         }
     }
 
-    /// The proposal without its approved transfers.
+    /// The proposal without its origin and its approved transfers.
     pub(crate) fn inner(&self) -> &Self {
         match self {
-            Self::Extension(Extension::Cleared(_, proposal)) => proposal,
+            Self::Extension(Extension::Cleared(_, proposal) | Extension::Caused(_, proposal)) => {
+                proposal.inner()
+            }
             other => other,
         }
     }
