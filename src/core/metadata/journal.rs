@@ -24,6 +24,8 @@ use tokio::sync::Notify;
 const QUEUED_MAX: usize = 1_000;
 /// The most queued events in one Raft entry.
 const BATCH_MAX: usize = 200;
+/// An event that has been queued for this many milliseconds is reported as missing.
+const OVERDUE_MS: i64 = 2_000;
 
 tokio::task_local! {
     static CAUSE: Cause;
@@ -119,10 +121,12 @@ impl Journal {
         self.queue.lock().waiting.drain(..count);
     }
 
-    /// How many events wait, or were dropped.
+    /// How many events were dropped, or have waited for longer than a commit takes.
     pub(crate) fn unrecorded(&self) -> u64 {
+        let now = self.clock.now();
+        let is_overdue = |event: &&Occurrence| now.0.saturating_sub(event.time.0) > OVERDUE_MS;
         let queue = self.queue.lock();
-        queue.waiting.len() as u64 + queue.dropped
+        queue.waiting.iter().filter(is_overdue).count() as u64 + queue.dropped
     }
 
     /// Notes that the controller of `term` gives up its role.
@@ -205,6 +209,9 @@ mod tests {
         let journal = journal(MetadataVersion::LATEST);
         (0..QUEUED_MAX + 5)
             .for_each(|number| journal.record(Cause::default(), deleted_group(number)));
+        journal.queue.lock().waiting.iter_mut().for_each(|event| event.time.0 += 60_000);
+        assert_eq!(journal.unrecorded(), 5, "an event on its way is not missing");
+        journal.queue.lock().waiting.iter_mut().for_each(|event| event.time.0 -= 120_000);
         assert_eq!(journal.unrecorded(), QUEUED_MAX as u64 + 5);
         let batch = journal.next_batch().await;
         assert_eq!(journal.next_batch().await, batch);
@@ -218,7 +225,7 @@ mod tests {
         let proposal = || Proposal::from(Extension::MoveLeaders(Vec::new()));
         let old = journal(MetadataVersion::PREVIOUS);
         old.record(Cause::default(), deleted_group(0));
-        assert_eq!(old.unrecorded(), 0);
+        assert!(old.queue.lock().waiting.is_empty());
         assert_eq!(old.attribute(proposal()), proposal());
         assert_ne!(journal(MetadataVersion::LATEST).attribute(proposal()), proposal());
     }

@@ -334,12 +334,14 @@ fn check_value(resource: &ConfigResource, name: &str, text: &str) -> Result<(), 
             return refuse(format!("{name} is set for each broker, not for all at once"));
         }
         (ConfigResource::Broker(_), _) if definition.owner == Owner::Cluster => {
-            return refuse(format!("{name} is set for all brokers at once"));
+            return refuse(format!(
+                "{name} is set for all brokers at once (`purlin cluster config set` without --node)"
+            ));
         }
         (ConfigResource::Broker(_), _) if definition.owner == Owner::TopicOrCluster => {
             return refuse(format!(
                 "{name} must be the same on every broker: set it for a topic, or for all brokers \
-                 at once"
+                 at once (`purlin cluster config set` without --node)"
             ));
         }
         _ if name == RETAINED_DEFAULTS.name => defaults::check_retained(text).or_else(refuse)?,

@@ -8,6 +8,7 @@ mod elections;
 mod encoding;
 mod forced;
 mod handover;
+mod history;
 mod invariants;
 mod isr;
 mod nodes;
@@ -34,6 +35,8 @@ pub(crate) struct Script {
     /// What changed with the last command.
     pub(crate) delta: Delta,
     ids: u8,
+    /// If this is set, commands are applied with it, so that they give events.
+    origin: Option<events::Origin>,
 }
 
 impl Script {
@@ -49,7 +52,11 @@ impl Script {
     pub(crate) fn apply(&mut self, command: Command) -> Response {
         self.delta = Delta::default();
         self.index += 1;
-        let response = apply(&mut self.state, self.index, command, &mut self.delta);
+        let mut entry = proposal::Proposal::from(command);
+        if let Some(origin) = self.origin.clone() {
+            entry = proposal::Extension::Caused(origin, Box::new(entry)).into();
+        }
+        let response = entry.apply(&mut self.state, self.index, &mut self.delta);
         invariants::check(&self.state);
         response
     }
