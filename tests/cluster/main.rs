@@ -12,6 +12,7 @@ mod copies;
 mod deployment;
 mod dev;
 mod development;
+mod events;
 mod examples;
 mod fixture;
 mod forced_recovery;
