@@ -15,6 +15,7 @@ use purlin_client_core as client;
 use purlin_client_core::admin::NewTopic;
 use purlin_client_core::consumer::{Isolation, OffsetQuery, list_offsets};
 use purlin_client_core::group::Next;
+use purlin_client_core::holds::{Obstacle, Owner};
 use purlin_client_core::producer::TransactionVersion::{self, V1, V2};
 use purlin_client_core::{
     Admin, Consumer, ConsumerOptions, GroupConsumer, GroupOffsets, GroupOptions, ProducerRecord,
@@ -394,6 +395,49 @@ fn an_operator_lists_describes_and_aborts_a_transaction() {
         assert!(topic.committed().await.is_empty());
         assert!(matches!(producer.commit().await, Err(TransactionError::Fenced(_))));
     });
+}
+
+#[test]
+#[ignore = "tests/tier long"]
+fn a_transaction_whose_coordinator_is_down_is_not_called_hanging() {
+    let flags = ["num.partitions", "replication.factor", "min.isr"]
+        .map(|key| format!("--set=transaction.state.log.{key}=1"));
+    let mut cluster = Cluster::start_with(3, &flags.each_ref().map(String::as_str));
+    cluster.wait_for_voters();
+    let coordinator = block_on(async {
+        let topic = Topic::create(&cluster.bootstrap(), "t").await;
+        let mut producer = topic.producer(V2).await;
+        assert_eq!(topic.admin().holds().in_topic("t").await.found, []);
+        topic.open(&mut producer, "a").await;
+        let holds = topic.admin().holds().in_topic("t").await;
+        let owners = Vec::from_iter(holds.found.iter().map(|hold| hold.transactional_id()));
+        assert_eq!(owners, [Some("t"); 2], "{holds:?}");
+        topic.admin().describe_transaction("t").await.expect("described").coordinator.0
+    });
+    cluster.wait_in_sync(LIMIT);
+    cluster.node(coordinator).kill_nine();
+    let survivors = cluster.bootstrap_without(&[coordinator]);
+    cluster.wait_until_at(&survivors, "the leaders have moved", LIMIT, |view| {
+        view.values().all(|partition| partition.leader != Some(coordinator))
+    });
+    block_on(async {
+        let admin = Admin::new(connect(&survivors, Duration::from_secs(1)).await);
+        let deadline = Wait::up_to(LIMIT).start();
+        let holds = loop {
+            _ = admin.all_topics().await;
+            let holds = admin.holds().in_topic("t").await;
+            if holds.found.iter().filter(|hold| hold.producer_id.is_some()).count() == 2 {
+                break holds;
+            }
+            deadline.pause_async(|| format!("{holds:?}")).await;
+        };
+        for hold in &holds.found {
+            assert_eq!(hold.owner, Owner::Unknown(Obstacle::NoResponse), "{holds:?}");
+        }
+    });
+    // An abort in one partition would break the atomicity of a transaction that may still commit.
+    let abort = finish(&mut command(&survivors, "txn abort -t t -p 0 --start-offset 0"));
+    assert_ends(&abort, 1, "did not respond");
 }
 
 /// A node with the planted bug accepts a write that no coordinator knows of.

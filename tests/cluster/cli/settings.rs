@@ -235,6 +235,24 @@ fn a_kafka_server_properties_file_is_translated() {
 }
 
 #[test]
+fn the_commands_that_the_refusal_of_a_cluster_wide_setting_names_work() {
+    let folder = scratch("settings-");
+    let file = written(folder.path(), "node.toml", b"write.caching = true\n");
+    let refusal = finish(&mut config(&["check", &file])).all();
+    let node = start(&folder.path().join("data"), &["init"]);
+    let run = |line: &str| {
+        well_text(&mut purlin_at(node.bootstrap(), &line.split(' ').collect::<Vec<_>>()))
+    };
+    run("topic create TOPIC");
+    let advice = Vec::from_iter(refusal.split('`').filter_map(|part| part.strip_prefix("purlin ")));
+    assert_eq!(advice.len(), 2, "{refusal}");
+    for line in advice {
+        run(line);
+    }
+    assert!(run("cluster config get write.caching").contains("true"));
+}
+
+#[test]
 #[ignore = "tests/tier long"]
 fn check_reports_every_error_and_show_names_each_source() {
     let folder = scratch("settings-");

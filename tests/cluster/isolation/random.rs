@@ -36,7 +36,7 @@ const REGISTRY_ROUTES: &str = "/ /schemas/types /v1/metadata/id /v1/metadata/ver
 
 const CONSOLE_ROUTES: &str = "info permissions health nodes nodes/1/configs replicas topics topics/@ topics/@/configs \
     topics/@/records topics/@/groups groups group?id=@ share-groups share-group?id=@ dead-letters?id=@ subjects subject?name=@ transactions \
-    transactions/hanging connectors users acls quotas";
+    transaction?id=@ transactions/hanging connectors users acls quotas";
 
 /// `@` is a name, and `%` is her group or theirs. CURSOR and RECEIPT were issued to the others.
 const HTTP_REQUESTS: &str = r#"POST /v1/topics/@/records hers

@@ -121,10 +121,17 @@ fn dead_letters_go_back_once_with_or_without_a_copy() {
         let rows = super::redrive_rows(&cluster, words);
         columns(&rows, &["topic", "dead_letters", "sent", "missing"])
     };
+    // The two groups share the topic, and each counts only its own letters.
+    let waiting = || columns(&cluster.json("group list"), &["group", "dead_letters_to_redrive"]);
     assert_eq!(redrive("plain --dry-run"), json!([["plain", 3, 0, 1]]));
+    assert_eq!(waiting(), json!([["copied", 3], ["plain", 3]]));
     assert_eq!(redrive("plain"), json!([["plain", 3, 2, 1]]));
     assert_eq!(redrive("copied"), json!([["copied", 3, 3, 0]]));
     assert_eq!((redrive("plain"), redrive("copied")), (json!([["plain", 1, 0, 1]]), json!([])));
+    assert_eq!(waiting(), json!([["copied", 0], ["plain", 1]]));
+    let described = cluster.output("group describe plain");
+    assert!(described.contains("1 dead letter waits for a redrive in dlq.all"), "{described}");
+    assert!(cluster.output("group list --internal").contains("purlin-redrive-plain "));
     reject_all("copied", &["a/1", "b/1", "c/1"]);
     reject_all("plain", &["b/1", "c/1"]);
 

@@ -4,7 +4,7 @@
 //! `topics/NAME/records`.
 
 use super::call::{Call, to_json};
-use crate::error::Error;
+use crate::error::{Error, describe};
 use crate::fan_out::NODE_WAIT;
 use crate::session::Session;
 use futures::future::join_all;
@@ -59,7 +59,7 @@ pub(super) async fn count(call: &Call<'_>, session: &Session, group: &str) -> Co
     let topic = match tokio::time::timeout(NODE_WAIT, lookup).await {
         Ok(Ok(Some(topic))) => topic,
         Ok(Ok(None)) => return Count::default(),
-        Ok(Err(error)) => return Count::of(Waiting::unknown(None, error)),
+        Ok(Err(error)) => return Count::of(Waiting::unknown(None, describe(&error))),
         Err(_) => return Count::late(),
     };
     if !permissions.allows(Operation::Read, Resource::topic(&topic)) {
@@ -83,20 +83,16 @@ pub(super) async fn open(call: &Call<'_>, group: &str) -> Result<Option<DeadLett
         Resource::group(group),
         "see this group's configs",
     )?;
-    let letters =
-        DeadLetters::open(Arc::clone(&call.session().await?.cluster), group, None).await?;
-    if let Some(letters) = &letters {
-        call.permissions.require(
-            Operation::Read,
-            Resource::topic(letters.topic()),
-            "read the dead letters",
-        )?;
-        for ledger in ledger_groups(group) {
-            let action = "see which letters were redriven";
-            call.permissions.require(Operation::Describe, Resource::group(&ledger), action)?;
-        }
+    let session = call.session().await?;
+    let Some(topic) = redrive::configured_topic(&session.admin, group).await? else {
+        return Ok(None);
+    };
+    call.permissions.require(Operation::Read, Resource::topic(&topic), "read the dead letters")?;
+    for ledger in ledger_groups(group) {
+        let action = "see which letters were redriven";
+        call.permissions.require(Operation::Describe, Resource::group(&ledger), action)?;
     }
-    Ok(letters)
+    Ok(DeadLetters::open(Arc::clone(&session.cluster), group, Some(topic)).await?)
 }
 
 /// Converts the reason why a redrive stopped to a client error.

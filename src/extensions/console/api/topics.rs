@@ -217,18 +217,6 @@ pub(super) async fn show(call: &Call<'_>, name: &str) -> Result<String, Error> {
     to_json(&json!({ "topic": summary, "partitions": partitions, "holds": holds }))
 }
 
-pub(super) async fn configs(call: &Call<'_>, name: &str) -> Result<String, Error> {
-    call.params(&[])?;
-    let (session, ..) = find(call, name).await?;
-    call.permissions.require(
-        Operation::DescribeConfigs,
-        Resource::topic(name),
-        "describe this topic's configs",
-    )?;
-    let resource = admin::Resource::Topic(name.to_owned());
-    config_list(&session.admin.describe_configs(&resource, true).await?)
-}
-
 /// Reports what deleting the topic would destroy. If the request names a `config`, reports what
 /// changing that config would destroy instead.
 pub(super) async fn risk(call: &Call<'_>, name: &str) -> Result<String, Error> {
@@ -256,18 +244,4 @@ pub(super) fn config_change(key: &str, value: Option<&str>) -> Result<ConfigChan
     let Some(value) = value else { return Ok(ConfigChange::Delete(key.to_owned())) };
     let invalid = |why| Error::BadRequest(format!("{key} cannot be '{value}': {why}"));
     Ok(ConfigChange::Set(key.to_owned(), units::plain_value(key, value).map_err(invalid)?))
-}
-
-/// The JSON response that lists these configs.
-pub(super) fn config_list(entries: &[admin::ConfigEntry]) -> Result<String, Error> {
-    let configs = entries.iter().map(|entry| {
-        json!({
-            "name": entry.name,
-            "value": entry.value,
-            "source": entry.source,
-            "read_only": entry.read_only,
-            "documentation": entry.documentation,
-        })
-    });
-    to_json(&json!({ "configs": configs.collect::<Vec<_>>() }))
 }
