@@ -21,6 +21,12 @@ const LISTENER: &str = "admin";
 /// The monitoring routes. They skip the `Host` check, because monitoring may call a node by any
 /// name. They show topics and groups, so a login needs Describe on the cluster.
 const MONITORING_ROUTES: [&str; 3] = ["/metrics", "/healthz", "/can-stop"];
+/// The console logs out at this route. A browser forgets a Basic login only when another replaces
+/// it, so the route accepts [`LOGGED_OUT`] and nothing else.
+const LOGOUT_ROUTE: &str = "/api/v1/logout";
+/// The `Authorization` of a browser that has logged out, `logged-out:logged-out`. Other routes
+/// treat it as no login, so that it does not count as a wrong password.
+const LOGGED_OUT: &str = "Basic bG9nZ2VkLW91dDpsb2dnZWQtb3V0";
 
 /// The state of [`authenticate`].
 pub(super) struct Logins {
@@ -82,6 +88,14 @@ pub(super) async fn authenticate(
         let value = request.headers_mut().remove(header::AUTHORIZATION);
         let ip = peer.ip();
         let path = request.uri().path().to_owned();
+        let is_logged_out = value.as_ref().is_some_and(|value| value == LOGGED_OUT);
+        if path == LOGOUT_ROUTE {
+            return match is_logged_out {
+                true => StatusCode::NO_CONTENT.into_response(),
+                false => Rejection::Unauthenticated.into_response(),
+            };
+        }
+        let value = value.filter(|_| !is_logged_out);
         match logins.check(ip, value.as_ref().map(|value| value.as_bytes()), &path).await {
             Ok(verified) => login = Some(verified),
             Err(rejection) => return rejection.into_response(),
