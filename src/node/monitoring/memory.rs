@@ -203,6 +203,7 @@ pub(crate) struct PoolGauges {
     /// Compares the logs of a partition's replicas.
     pub(crate) auditor: Arc<Auditor>,
     pub(crate) pools: Arc<Pools>,
+    pub(crate) activity: Arc<purlin_broker::kafka::Activity>,
     pub(crate) http: Arc<Gateway>,
     /// Delivers records to share groups.
     pub(crate) delivery: Arc<Delivery>,
@@ -230,6 +231,7 @@ impl PoolGauges {
                 self.http.listing_bytes() + monitor.registry.response_bytes(),
             )])
             .chain([(Pool::IDEMPOTENCY_KEYS, monitor.keys.bytes())])
+            .chain([(Pool::ACTIVITY, self.activity.bytes())])
             .chain(self.delivery.memory());
         let mut pools =
             Vec::from_iter(derived.map(|(pool, held)| (pool, held, budget.share(pool))));

@@ -1,6 +1,7 @@
 //! The context of one request: who sent it, on which connection, and how its response is encoded.
 
 use super::access::Access;
+use super::activity::Trace;
 use super::outcome::ResponseFrame;
 use super::output::DeferredRecords;
 use super::produce_targets::Targets;
@@ -37,6 +38,8 @@ pub(crate) struct Call {
     pub(super) shares: Arc<delivery::Connection>,
     /// The connection's cache of the topics that it produces to, with their authorisation.
     pub(super) targets: Arc<Targets>,
+    /// What the connection's earlier requests say about its client: a tool, or a consumer.
+    pub(super) conduct: Arc<super::events::Conduct>,
     /// The log positions at which this connection's reads of older records continue. Only a Fetch
     /// has them, and only without a tap (the fault injector of `purlin dev --chaos`), because
     /// records that a tap inspects cannot be sent in parts.
@@ -54,6 +57,8 @@ pub(crate) struct Call {
     /// The quotas that apply to this request.
     pub(super) quotas: Quotas,
     pub(super) received_at: Instant,
+    /// Notes the request's traffic and waits.
+    pub(super) trace: Trace,
 }
 
 impl Call {
@@ -110,11 +115,14 @@ impl Call {
         ResponseHeader::new(self.correlation_id).encode(&mut writer, R::KEY, self.version);
         response.encode(&mut writer, self.version);
         writer.errors().iter().for_each(|code| metrics::request_error(R::KEY, *code));
-        metrics::request(R::KEY, self.received_at.elapsed());
+        let now = Instant::now();
+        metrics::request(R::KEY, now - self.received_at);
+        self.trace.responded(now, writer.errors().first().copied());
         let deferred = DeferredRecords::at(writer.deferred_positions(), remaining_parts);
         // The connection is closed after REBOOTSTRAP_REQUIRED. Otherwise the Java client 4.4 would
         // keep it as the connection to its coordinator, and wait on it for ever.
         let is_last = writer.errors().contains(&ErrorCode::RebootstrapRequired);
-        ResponseFrame { chunks: writer.into_chunks(), deferred, lease, is_last }
+        let trace = self.trace.clone();
+        ResponseFrame { chunks: writer.into_chunks(), deferred, lease, is_last, trace }
     }
 }

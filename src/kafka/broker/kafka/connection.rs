@@ -26,6 +26,7 @@
 //! `.2`, the permit for an oversized request.
 
 use super::Pools;
+use super::activity::Trace;
 use super::frame::{FrameBudgets, FrameError, FrameOptions, FrameReader, Leases};
 use super::outcome::{Outcome, ResponseFrame};
 use super::output::{Output, WRITE_SLICES_MAX};
@@ -100,6 +101,9 @@ pub(super) trait Service: Send + Sync {
     fn holds_locks(&self) -> bool {
         false
     }
+
+    /// Called before [`Self::call`], if the frame had to wait for the node's memory.
+    fn waited_for_memory(&self, _time: Duration) {}
 
     /// Handles one frame.
     fn call(&self, frame: Bytes) -> impl Future<Output = Outcome> + Send;
@@ -183,14 +187,15 @@ impl Queue {
 #[derive(Default)]
 struct WriteBuffer {
     output: Output,
-    /// Each request of this write, with the lease for the record batches in its response.
-    in_flight: SmallVec<(QueuedResponse, Option<Lease>), 1>,
+    /// Each request of this write, with the lease for the record batches in its response, and
+    /// its trace.
+    in_flight: SmallVec<(QueuedResponse, Option<Lease>, Trace), 1>,
 }
 
 impl WriteBuffer {
     fn push(&mut self, response: ResponseFrame, request: QueuedResponse) {
         self.output.push(response.chunks, response.deferred);
-        self.in_flight.push((request, response.lease));
+        self.in_flight.push((request, response.lease, response.trace));
     }
 
     fn clear(&mut self) {
@@ -303,6 +308,9 @@ async fn read_requests(
                 return Some(error.to_string());
             }
         };
+        if !frame.memory_wait.is_zero() {
+            service.waited_for_memory(frame.memory_wait);
+        }
         let may_abandon = !service.outlives_peer(&frame.bytes);
         let may_evict = may_abandon && frame.leases.1.bytes() > limits::UNBUDGETED_FRAME_BYTES_MAX;
         if may_abandon && !may_evict {
@@ -378,7 +386,10 @@ async fn write_responses(
         // during this write. But it reads none while a large batch is written, and then only the
         // requests that this write answers can hold any.
         let holds_request_memory = !watch.has_large_batch()
-            || write_buffer.in_flight.iter().any(|(queued, _)| queued.request_leases.1.bytes() > 0);
+            || write_buffer
+                .in_flight
+                .iter()
+                .any(|(queued, ..)| queued.request_leases.1.bytes() > 0);
         let eviction = async {
             Box::pin(wait_for_eviction(
                 &options.pools,

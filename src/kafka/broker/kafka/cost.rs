@@ -67,7 +67,8 @@ pub(super) async fn build(
         return charge(broker, None, respond.await);
     }
     let pools = &broker.hooks.pools;
-    let reservation = pools.responses.reserve(call.owner(&call.client_host), bytes).await;
+    let reserving = pools.responses.reserve(call.owner(&call.client_host), bytes);
+    let reservation = call.trace.memory(reserving).await;
     let kind = format!("{api} {}", size_class(bytes));
     let response = pools.builders.drive(&kind, respond).await;
     charge(broker, Some(reservation), response)

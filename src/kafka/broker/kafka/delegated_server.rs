@@ -61,10 +61,10 @@ impl Acceptor for DelegatedServer {
         let _inside = runtime.enter();
         spawn::spawn("delegated connection", async move {
             let Self { broker, options, shutdown, .. } = &*self;
-            let requests = Requests::new(Arc::clone(broker), caller.address, caller.listener);
+            let peer = SocketAddr::new(caller.address, 0);
+            let requests = Requests::new(Arc::clone(broker), peer, caller.listener);
             requests.authenticate(caller.principal, caller.groups);
             let stream = Stream::Pipe(pipe);
-            let peer = SocketAddr::new(caller.address, 0);
             repolled(pin!(connection::run(stream, peer, options, &requests, shutdown.clone())))
                 .await;
             drop(slot);

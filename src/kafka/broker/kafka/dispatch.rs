@@ -6,7 +6,7 @@
 //!   a version that is too new tells the client what to use instead (KIP-511).
 //! - Only ApiVersions is dispatched before authentication.
 
-use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -14,9 +14,11 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::access::{Access, Restrictions};
+use super::activity::Meter;
 use super::broker::Broker;
 use super::call::Call;
 use super::connection::Service;
+use super::events::Conduct;
 use super::metrics::Metrics;
 use super::outcome::Outcome;
 use super::produce_targets::Targets;
@@ -53,6 +55,10 @@ pub(super) struct Requests {
     shares: Arc<delivery::Connection>,
     /// The cache of the topics that the connection produces to.
     targets: Arc<Targets>,
+    /// What the connection's earlier requests say about its client: a tool, or a consumer.
+    conduct: Arc<Conduct>,
+    /// Counts the connection's requests for its client.
+    meter: Arc<Meter>,
     /// The log positions at which the connection's last fetches ended.
     cursors: OnceLock<Arc<Cursors>>,
     /// Detects a transactional request that arrives on this connection after its producer has given
@@ -73,13 +79,15 @@ pub(super) struct Requests {
 
 impl Requests {
     /// Creates the state of a new connection, which is not authenticated yet.
-    pub(super) fn new(broker: Arc<Broker>, peer: IpAddr, listener: Arc<str>) -> Self {
-        let address = peer.to_canonical();
+    pub(super) fn new(broker: Arc<Broker>, peer: SocketAddr, listener: Arc<str>) -> Self {
+        let address = peer.ip().to_canonical();
         Self {
             client_host: Str::from(format!("/{address}")),
             referrals: Arc::new(Referrals::new(&broker)),
             shares: Arc::default(),
             targets: Arc::default(),
+            conduct: Arc::default(),
+            meter: Meter::new(Arc::clone(&broker.hooks.activity), peer),
             cursors: OnceLock::new(),
             connection: Arc::default(),
             has_used_flexible: AtomicBool::new(false),
@@ -130,6 +138,10 @@ impl Service for Requests {
         self.mute.remaining()
     }
 
+    fn waited_for_memory(&self, time: Duration) {
+        self.meter.waited_for_memory(time);
+    }
+
     async fn call(&self, frame: Bytes) -> Outcome {
         let metrics = &self.broker.context.metrics;
         Metrics::add(&metrics.requests, 1);
@@ -175,7 +187,9 @@ impl Requests {
         }
         let handler =
             async { Ok::<_, String>(apis::route(key, &self.broker, &call, reader)?.await) };
-        let outcome = call.quotas.timed(handler).await?;
+        let outcome = call.quotas.timed(handler).await;
+        call.trace.handled(matches!(outcome, Err(_) | Ok(Outcome::Close(_))));
+        let outcome = outcome?;
         if self.connection.is_superseded() {
             return Err(format!("{key} came late: its transactional producer has reconnected"));
         }
@@ -219,13 +233,17 @@ impl Requests {
     /// Gathers what a handler needs to know about one request and its connection.
     fn build_call(&self, header: RequestHeader, frame_bytes: usize) -> Call {
         let can_retry = self.record_flexible_version(&header);
-        let (session, access, quotas) = match &*self.authenticated.lock() {
+        let received_at = Instant::now();
+        let client_id = header.client_id.as_ref();
+        let authenticated = self.authenticated.lock();
+        let user = authenticated.as_ref().map(|login| &login.session.principal);
+        let trace = self.meter.begin(header.api_key, user, client_id, received_at);
+        let (session, access, quotas) = match &*authenticated {
             Some(AuthenticatedSession { session, restrictions }) => {
                 let image = self.broker.context.metadata.image();
                 let rules = image.state().access();
-                let client_id = header.client_id.as_ref();
-                let quotas =
-                    Quotas::new(rules, &self.broker.meters, &self.mute, session, client_id);
+                let meters = &self.broker.meters;
+                let quotas = Quotas::new(rules, meters, &self.mute, session, client_id, &trace);
                 (Arc::clone(session), Access::new(restrictions.as_ref(), header.api_key), quotas)
             }
             None => (Arc::clone(&self.anonymous_session), Access::default(), Quotas::default()),
@@ -239,6 +257,7 @@ impl Requests {
             referrals: Arc::clone(&self.referrals),
             shares: Arc::clone(&self.shares),
             targets: Arc::clone(&self.targets),
+            conduct: Arc::clone(&self.conduct),
             cursors: (header.api_key == ApiKey::Fetch && self.tap.is_none())
                 .then(|| Arc::clone(self.cursors.get_or_init(Arc::default))),
             connection: Arc::clone(&self.connection),
@@ -246,7 +265,8 @@ impl Requests {
             session,
             access,
             quotas,
-            received_at: Instant::now(),
+            received_at,
+            trace,
         }
     }
 }

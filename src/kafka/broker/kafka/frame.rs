@@ -95,6 +95,8 @@ pub(super) struct Frame {
     /// The permit of a large request to queue for the memory of its response. It comes from
     /// [`RequestAdmission::admit_estimated`], and is held until the request is handled.
     pub(super) admission: Option<Lease>,
+    /// How long the request has waited for the node's memory while it was read.
+    pub(super) memory_wait: Duration,
 }
 
 /// The memory budgets within which frames are read.
@@ -114,7 +116,7 @@ pub(super) struct FrameBudgets {
 
 impl FrameBudgets {
     /// Waits until a request of `bytes` may go on to queue for the memory of its response.
-    async fn admit_estimated(&self, bytes: usize) -> Option<Lease> {
+    async fn admit_estimated(&self, bytes: usize, waited: &mut Duration) -> Option<Lease> {
         if self.is_ordered {
             // Taking the connection's whole budget waits until all earlier responses are written.
             // Otherwise the new response would hold its memory while it queues behind them.
@@ -123,7 +125,7 @@ impl FrameBudgets {
         if bytes <= limits::UNBUDGETED_FRAME_BYTES_MAX {
             return None;
         }
-        Some(self.request_admission.admit_estimated(bytes).await)
+        Some(timed(pin!(self.request_admission.admit_estimated(bytes)), waited).await)
     }
 }
 
@@ -203,19 +205,18 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         };
         self.fill_buffer(first, stalled_at).await?;
 
+        let mut memory_wait = Duration::ZERO;
         let admission = match api {
             Some(api) if apis::is_estimated(api) => {
-                Box::pin(self.budgets.admit_estimated(length * weight)).await
+                Box::pin(self.budgets.admit_estimated(length * weight, &mut memory_wait)).await
             }
             _ => None,
         };
         let connection = self.budgets.connection.take(length * weight).await;
         let (bytes, node, oversize) = if is_small {
-            let node = self
-                .budgets
-                .request_admission
-                .admit_small(&self.budgets.node, length * weight)
-                .await;
+            let FrameBudgets { node, request_admission, .. } = &self.budgets;
+            let admitting = pin!(request_admission.admit_small(node, length * weight));
+            let node = timed(admitting, &mut memory_wait).await;
             // If the buffer holds exactly this frame, the frame takes all of it. Nothing else then
             // refers to that memory, so the leader can write the offsets into a produced batch in
             // place, without copying it.
@@ -225,9 +226,10 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             };
             (bytes, node, None)
         } else {
-            self.read_large_frame(length, weight, admission.is_some()).await?
+            self.read_large_frame(length, weight, admission.is_some(), &mut memory_wait).await?
         };
-        Ok(Frame { bytes: bytes.freeze(), leases: (connection, node, oversize), admission })
+        let leases = (connection, node, oversize);
+        Ok(Frame { bytes: bytes.freeze(), leases, admission, memory_wait })
     }
 
     /// The next frame of a client that has not logged in. It may be a bare SASL message, and takes
@@ -246,7 +248,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         }
         let leases =
             (self.budgets.connection.take(0).await, self.budgets.connection.take(0).await, None);
-        Ok(Frame { bytes: self.buffer.split_to(length).freeze(), leases, admission: None })
+        let bytes = self.buffer.split_to(length).freeze();
+        Ok(Frame { bytes, leases, admission: None, memory_wait: Duration::ZERO })
     }
 
     /// Reads the rest of a large frame into a buffer of its own, and reserves memory step by step.
@@ -255,6 +258,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         length: usize,
         weight: usize,
         is_estimated: bool,
+        memory_wait: &mut Duration,
     ) -> Result<(BytesMut, Lease, Option<Lease>), FrameError> {
         let FrameBudgets { node, request_admission, batch_sizes, .. } = &self.budgets;
         let budgets_announced_length = Mutant::BudgetByAnnouncedLength.is_active();
@@ -270,10 +274,13 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         let mut discard_bytes = 0;
         while unread > 0 {
             let step = FRAME_STEP_BYTES.min(if discard_bytes > 0 { discard_bytes } else { unread });
-            if discard_bytes == 0
-                && request_admission.admit(&mut partial_request, step * weight).await
-            {
-                lease.merge(node.take(step * weight).await);
+            if discard_bytes == 0 {
+                let reserving = pin!(async {
+                    if request_admission.admit(&mut partial_request, step * weight).await {
+                        lease.merge(node.take(step * weight).await);
+                    }
+                });
+                timed(reserving, memory_wait).await;
             }
             let end = frame.len() + step;
             if end > frame.capacity() {
@@ -369,6 +376,23 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     async fn read(&mut self, ahead: usize) -> Result<(), FrameError> {
         read(&mut self.socket, &mut self.buffer, ahead).await
     }
+}
+
+/// Runs `wait`, and adds its time to `waited`. No clock is read unless it has to wait.
+fn timed<T>(
+    mut wait: Pin<&mut impl Future<Output = T>>,
+    waited: &mut Duration,
+) -> impl Future<Output = T> {
+    let mut began = None;
+    poll_fn(move |context| {
+        let polled = wait.as_mut().poll(context);
+        match began {
+            None if polled.is_pending() => began = Some(Instant::now()),
+            Some(began) if polled.is_ready() => *waited += Instant::now() - began,
+            _ => {}
+        }
+        polled
+    })
 }
 
 /// The error for an invalid length. The bytes 0x16 0x03 begin a TLS handshake.

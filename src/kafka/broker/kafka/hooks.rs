@@ -26,6 +26,8 @@ pub struct Hooks {
     pub delegated: Arc<super::Delegated>,
     /// The memory budgets that all clients share.
     pub pools: Arc<super::Pools>,
+    /// Records the clients' load and slow requests.
+    pub activity: Arc<super::Activity>,
     /// Says whether an outage, such as a lost metadata quorum, limits this node to reads.
     pub read_only: Arc<super::ReadOnly>,
     /// Provides the node's health report, and the measurements that are made on demand.

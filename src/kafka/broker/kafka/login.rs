@@ -132,7 +132,7 @@ impl PortState {
             }
         };
         // `with_fault_injector` connects the fault injector of `purlin dev --chaos`, if the node has one.
-        let requests = Requests::new(Arc::clone(&broker), peer.ip(), Arc::clone(&listener.name))
+        let requests = Requests::new(Arc::clone(&broker), peer, Arc::clone(&listener.name))
             .with_fault_injector(&self.shutdown);
         if listener.sasl.is_none() {
             requests.authenticate(principal, TokenGroups::default());

@@ -9,6 +9,7 @@
 //! - `handlers` holds one file per API.
 //! - Each handler gets the `broker`, which all connections share, and the `call`, which describes
 //!   one request. `errors` turns the errors of other crates into Kafka's codes.
+//! - `activity` records every request, and `inspect` reports the load and the slow requests.
 //!
 //! Invariants: whatever a peer sends, it costs bounded memory and at worst its own connection;
 //! responses leave in the order of their requests; an error code that Kafka would not give for an
@@ -18,6 +19,7 @@
 //! reports their results.
 
 mod access;
+mod activity;
 mod apis;
 mod audit;
 mod batch_size;
@@ -34,6 +36,7 @@ mod delegated_server;
 mod deletions;
 mod dispatch;
 mod errors;
+mod events;
 mod fair_budget;
 mod fetch_session;
 mod fetch_watch;
@@ -41,6 +44,7 @@ mod follower_offers;
 mod frame;
 mod handlers;
 mod hooks;
+mod inspect;
 mod listener;
 mod login;
 mod metrics;
@@ -67,6 +71,7 @@ mod trust;
 mod view;
 mod writability;
 
+pub use activity::Activity;
 pub use context::Context;
 pub use decoders::Decoder;
 pub use decoders::decoder_threads;
@@ -171,6 +176,7 @@ async fn serve_unboxed(
     tokio::select! {
         biased;
         () = port.deletions.follow(&broker.context.metadata) => {}
+        () = broker.hooks.activity.run(&broker.context.metadata) => {}
         _ = futures::future::join(delegated, accepting) => {}
     }
 }

@@ -1,5 +1,6 @@
 //! What a handler returns to its connection: an encoded response, a later one, or none.
 
+use super::activity::Trace;
 use super::output::DeferredRecords;
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -18,6 +19,8 @@ pub(super) struct ResponseFrame {
     pub(super) lease: Option<Lease>,
     /// Whether the connection closes after this response.
     pub(super) is_last: bool,
+    /// The request's trace, which is held until the response is written.
+    pub(super) trace: Trace,
 }
 
 impl ResponseFrame {

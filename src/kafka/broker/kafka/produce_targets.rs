@@ -37,7 +37,7 @@ pub(crate) struct Target {
     /// The topic's codec and size limits for stored batches.
     pub(crate) storage_rules: StorageRules,
     /// The topic's id, or zero if there is no such topic.
-    id: TopicId,
+    pub(crate) id: TopicId,
     partition_count: usize,
     /// The error for every write, if the topic is read-only.
     refusal: Option<ProduceFailure>,

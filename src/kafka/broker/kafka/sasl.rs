@@ -128,6 +128,10 @@ impl Service for LoginGate<'_> {
         self.requests.muted_for()
     }
 
+    fn waited_for_memory(&self, time: Duration) {
+        self.requests.waited_for_memory(time);
+    }
+
     fn next(&self) -> NextFrame {
         let Some(sasl) = &self.listener.sasl else { return NextFrame::Request };
         let mut state = self.state.lock();

@@ -6,6 +6,7 @@
 //! A *meter* tracks how much of a quota is used. A sender that is over its quota must wait until
 //! the meter is back within it, and that time is its *debt*.
 
+use super::activity::Trace;
 use purlin_base::env::sync::Mutex;
 use std::net::IpAddr;
 use std::pin::pin;
@@ -38,15 +39,19 @@ impl MuteDeadline {
         self.0.lock().and_then(|until| until.checked_duration_since(Instant::now()))
     }
 
-    /// Mutes the connection until at least `delay` from now.
-    fn extend(&self, kind: QuotaKind, delay: Duration) {
+    /// Mutes the connection until at least `delay` from now. Returns the time that this adds.
+    fn extend(&self, kind: QuotaKind, delay: Duration) -> Duration {
         // A delay below 1 ms mutes nothing, because a response cannot name it. The debt stays on
         // the meter.
-        if delay >= Duration::from_millis(1) {
-            metrics::throttled(kind.key(), delay);
-            let mut until = self.0.lock();
-            *until = (*until).max(Some(Instant::now() + delay));
+        if delay < Duration::from_millis(1) {
+            return Duration::ZERO;
         }
+        metrics::throttled(kind.key(), delay);
+        let now = Instant::now();
+        let mut until = self.0.lock();
+        let earlier = until.map_or(now, |until| until.max(now));
+        *until = Some(earlier.max(now + delay));
+        (now + delay).saturating_duration_since(earlier)
     }
 }
 
@@ -64,6 +69,7 @@ struct QuotaContext {
     /// The connection's login, whose user selects the quota together with `client_id`.
     session: Arc<Session>,
     client_id: Str,
+    trace: Trace,
 }
 
 impl QuotaContext {
@@ -80,6 +86,7 @@ impl Quotas {
         mute: &Arc<MuteDeadline>,
         session: &Arc<Session>,
         client_id: Option<&Str>,
+        trace: &Trace,
     ) -> Self {
         Self(rules.has_quotas().then(|| {
             Arc::new(QuotaContext {
@@ -88,6 +95,7 @@ impl Quotas {
                 mute: Arc::clone(mute),
                 session: Arc::clone(session),
                 client_id: client_id.cloned().unwrap_or_default(),
+                trace: trace.clone(),
             })
         }))
     }
@@ -102,7 +110,7 @@ impl Quotas {
     /// Charges bytes or partitions, and mutes the connection if they exceed the quota.
     pub(super) fn charge(&self, kind: QuotaKind, amount: usize) {
         if let Some((this, limit)) = self.limit(kind) {
-            this.mute.extend(kind, this.charge(&limit, amount as f64));
+            this.trace.throttled(this.mute.extend(kind, this.charge(&limit, amount as f64)));
         }
     }
 

@@ -8,6 +8,7 @@ use futures::future::join_all;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
+use crate::kafka::activity::Counts;
 use crate::kafka::context::Context;
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{PartitionId, PartitionIndex, TopicId, TopicName, TopicPartition};
@@ -72,11 +73,15 @@ pub(crate) struct Traffic {
 }
 
 impl Traffic {
-    pub(crate) fn add(&mut self, appended: &Appended, bytes: u64) {
-        if !appended.duplicate {
-            self.records += appended.last_offset.0.abs_diff(appended.base_offset.0) + 1;
-            self.bytes += bytes;
+    /// Adds one append, and returns its counts. A duplicate has none.
+    pub(crate) fn add(&mut self, appended: &Appended, bytes: u64) -> Counts {
+        if appended.duplicate {
+            return Counts::default();
         }
+        let records = appended.last_offset.0.abs_diff(appended.base_offset.0) + 1;
+        self.records += records;
+        self.bytes += bytes;
+        Counts { bytes_in: bytes, records_in: records, ..Counts::default() }
     }
 
     /// Adds the counts to the topic's produce metrics.

@@ -133,8 +133,16 @@ pub(super) fn assemble(
         stop_background,
         tasks,
     };
-    let sources =
-        create_monitoring(&parts, &control, &auditor, &kafka_metrics, &pools, startup.addresses[2]);
+    let recorder = Arc::new(kafka::Activity::new(parts.reconciler.config.memory_budget()));
+    let sources = create_monitoring(
+        &parts,
+        &control,
+        &auditor,
+        &kafka_metrics,
+        &pools,
+        &recorder,
+        startup.addresses[2],
+    );
     let health = Arc::clone(&probes.sources.get_or_init(|| Arc::new(sources)).health);
     parts.http.topics().set_registry(&parts.extensions.registry);
     let trust = startup.trust();
@@ -158,6 +166,7 @@ pub(super) fn assemble(
         // clients of the HTTP port.
         delegated: parts.http.delegated(),
         pools,
+        activity: recorder,
         read_only: Arc::clone(&parts.quorum.read_only),
         reporter: Some(Arc::<Health>::clone(&health)),
         trust: upkeep.map(|upkeep| upkeep as _),
@@ -190,6 +199,7 @@ fn create_monitoring(
     auditor: &Arc<Auditor>,
     kafka: &Arc<kafka::Metrics>,
     pools: &Arc<kafka::Pools>,
+    recorder: &Arc<kafka::Activity>,
     admin: std::net::SocketAddr,
 ) -> Sources {
     let Parts { vitals, metadata, reconciler, broker, quorum, http, extensions, .. } = parts;
@@ -218,6 +228,7 @@ fn create_monitoring(
         delivery: Arc::clone(delivery),
         http: Arc::clone(http),
         memory: Arc::clone(&memory),
+        requests: Arc::clone(recorder),
         traffic: activity::History::new(
             Arc::clone(kafka),
             Arc::clone(&broker.clock),
@@ -230,6 +241,7 @@ fn create_monitoring(
         monitor: memory,
         auditor: Arc::clone(auditor),
         pools: Arc::clone(pools),
+        activity: Arc::clone(recorder),
         http: Arc::clone(http),
         delivery: Arc::clone(delivery),
         tiering: Arc::clone(&extensions.tiering),

@@ -58,6 +58,8 @@ pub(crate) struct Health {
     /// The HTTP port for clients.
     pub(crate) http: Arc<Gateway>,
     pub(crate) memory: Arc<MemoryMonitor>,
+    /// The recent requests of clients, which show whether one replica keeps delaying writes.
+    pub(crate) requests: Arc<purlin_broker::kafka::Activity>,
     /// The node's recent traffic, for the report.
     pub(crate) traffic: activity::History,
     /// The schema registry, mirrors, tiered storage and the catalog for restores.
@@ -98,6 +100,7 @@ impl Health {
             findings.extend(self.extensions.mirrors.findings());
             findings.extend(self.memory.findings());
             findings.extend(self.http.finding());
+            findings.extend(self.requests.finding());
             findings.extend(self.extensions.catalog.findings());
             findings.extend(expiry::differing_urls(metadata.image().state()));
             findings.extend(crate::network::advertise::findings(&self.handles));

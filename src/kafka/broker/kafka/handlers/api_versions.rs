@@ -63,6 +63,9 @@ pub(in crate::kafka) async fn handle(
     if (call.version >= 3 && !names_software) || request.cluster_id.is_some() != names_node {
         return refusal(ErrorCode::InvalidRequest);
     }
+    if names_software {
+        call.trace.software(&request.client_software_name, &request.client_software_version);
+    }
     let image = broker.context.metadata.image();
     if let Some(cluster) = &request.cluster_id
         && (cluster.as_str() != image.cluster_id().to_string()
@@ -204,6 +207,7 @@ mod tests {
             referrals: Default::default(),
             shares: Default::default(),
             targets: Default::default(),
+            conduct: Default::default(),
             cursors: None,
             connection: Default::default(),
             can_retry: false,
@@ -216,6 +220,7 @@ mod tests {
             access: Default::default(),
             quotas: Default::default(),
             received_at: std::time::Instant::now(),
+            trace: Default::default(),
         };
         let mut frame = BytesMut::new();
         for chunk in refuse_version(&call).chunks {

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
+use crate::kafka::activity::Counts;
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
 use crate::kafka::fetch_session::{
@@ -151,6 +152,8 @@ struct Row {
     rest: Vec<Part>,
     /// The total size of the records in `data` and `rest`.
     record_bytes: usize,
+    /// The number of offsets that those records span, from the fetch offset on.
+    offset_count: u64,
     /// The address of the current leader, if the row's error names one (KIP-951).
     endpoint: Option<NodeAddress>,
     /// Set if the partition has more readable records than were returned. The value is the
@@ -198,6 +201,7 @@ impl Row {
             data,
             rest,
             record_bytes,
+            offset_count: 0,
             endpoint: None,
             backlog: None,
             is_loading: false,
@@ -227,6 +231,15 @@ impl Row {
     /// Whether the row stays the same until its partition changes.
     fn is_idle(&self) -> bool {
         self.record_bytes() == 0 && self.backlog.is_none() && !self.is_urgent()
+    }
+
+    fn counts(&self) -> Counts {
+        Counts {
+            bytes_out: self.record_bytes as u64,
+            records_out: self.offset_count,
+            errors: self.data.error_code.is_err().into(),
+            ..Counts::default()
+        }
     }
 
     fn summary(&self) -> ResponseSummary {
@@ -357,11 +370,14 @@ async fn fetch(
             true => deadline.min(Instant::now() + RECHECK_INTERVAL),
             false => deadline.min(Instant::now() + topics::UNWATCHED_POLL_INTERVAL),
         };
+        // A wait for a download is not one that the client has asked for.
+        let idle = (!is_loading).then(|| call.trace.idle());
         tokio::select! {
             biased;
             _ = timeout_at(until, pass.changed()) => {}
             () = read_only::quorum_lost(broker), if ends_without_quorum => break,
         }
+        drop(idle);
         pass.read(&reader, &limits).await;
     }
     let (rows, lease) = pass.finish();
@@ -386,16 +402,15 @@ fn respond(
         broker.sessions.finish(plan, rows, Row::summary);
     let mut responses: Vec<FetchableTopicResponse> = Vec::new();
     let mut node_endpoints: Vec<NodeEndpoint> = Vec::new();
-    let mut record_bytes = 0;
+    let record_bytes: usize = partitions.iter().map(|(_, row)| row.record_bytes()).sum();
+    call.quotas.charge(QuotaKind::Fetch, record_bytes);
     let has_remaining_parts = partitions.iter().any(|(_, row)| !row.rest.is_empty());
     let mut remaining_parts = Vec::new();
     let mut rows = partitions.into_iter();
     while let Some(((topic, _), _)) = rows.as_slice().first() {
         let topic_rows = rows.as_slice().iter().take_while(|(key, _)| key.0 == *topic);
-        let count = topic_rows.clone().count();
-        let bytes = topic_rows.map(|(_, row)| row.record_bytes()).sum();
-        record_bytes += bytes;
-        count_fetched(broker, topic, bytes);
+        let count = topic_rows.count();
+        count_fetched(broker, call, topic, &rows.as_slice()[..count], record_bytes);
         let mut response = new_topic(topic);
         response.partitions.reserve_exact(count);
         for (_, row) in rows.by_ref().take(count) {
@@ -419,7 +434,6 @@ fn respond(
     }
     Metrics::add(&broker.context.metrics.fetch_bytes, record_bytes as u64);
     Metrics::set(&broker.context.metrics.fetch_sessions, broker.sessions.len() as u64);
-    call.quotas.charge(QuotaKind::Fetch, record_bytes);
     let response = FetchResponse {
         throttle_time_ms: call.quotas.throttle_time_ms(),
         error_code: error.map_or(ErrorCode::None, errors::session_code),
@@ -431,16 +445,27 @@ fn respond(
     (response, remaining_parts)
 }
 
-fn count_fetched(broker: &Broker, topic: &TopicRef, bytes: usize) {
-    match topic {
-        _ if bytes == 0 => {}
-        TopicRef::Name(name) => purlin_base::metrics::fetched(name, bytes as u64),
-        TopicRef::Id(id) => {
-            if let Some(topic) = broker.context.metadata.image().topic_by_id(*id) {
-                purlin_base::metrics::fetched(topic.name.as_str(), bytes as u64);
-            }
-        }
+/// Counts one topic's rows, of a response with `response_bytes` of records.
+fn count_fetched(
+    broker: &Broker,
+    call: &Call,
+    topic: &TopicRef,
+    rows: &[(PartitionKey, Row)],
+    response_bytes: usize,
+) {
+    let bytes: usize = rows.iter().map(|(_, row)| row.record_bytes()).sum();
+    if bytes == 0 && rows.iter().all(|(_, row)| row.data.error_code.is_ok()) {
+        return;
     }
+    let image = broker.context.metadata.image();
+    let known = match topic {
+        TopicRef::Id(id) => image.topic_by_id(*id),
+        TopicRef::Name(name) => image.topic_by_name(name),
+    };
+    let Some(topic) = known else { return };
+    purlin_base::metrics::fetched(topic.name.as_str(), bytes as u64);
+    let partitions = rows.iter().map(|((_, index), row)| (*index, row.counts()));
+    call.trace.traffic(topic.id, response_bytes as u64, partitions);
 }
 
 fn new_topic(topic: &TopicRef) -> FetchableTopicResponse {

@@ -85,6 +85,7 @@ pub(super) async fn send_request<T>(
     request: Request,
     extract: impl FnOnce(Response) -> Option<T>,
 ) -> Result<T, ErrorCode> {
+    trace_member(broker, call, group, &request);
     if read_only::is_without_quorum(broker) {
         // This node is cut off from the metadata quorum. The nodes that still have the quorum may
         // already have chosen another coordinator for the group.
@@ -115,6 +116,25 @@ pub(super) async fn send_request<T>(
     // coordinator.
     let response = result.map_err(|error| errors::coordinator_code(&error))?;
     extract(response).ok_or(errors::coordinator_code(&Error::NotCoordinator))
+}
+
+/// Counts the request of a member for its group, and with it the fetches of that client.
+fn trace_member(broker: &Broker, call: &Call, group: &str, request: &Request) {
+    match request {
+        Request::JoinGroup(_)
+        | Request::SyncGroup(_)
+        | Request::Heartbeat(_)
+        | Request::ConsumerGroupHeartbeat(_) => call.trace.member_of(group, []),
+        Request::OffsetCommit(commit) => {
+            let image = broker.context.metadata.image();
+            let topics = commit.topics.iter().filter_map(|topic| match topic.topic_id.is_zero() {
+                true => image.topic_by_name(&topic.name),
+                false => image.topic_by_id(topic.topic_id),
+            });
+            call.trace.member_of(group, topics.map(|topic| topic.id));
+        }
+        _ => {}
+    }
 }
 
 /// Runs a share group's request, unless this node is or becomes cut off from the quorum.

@@ -25,6 +25,7 @@ use futures::FutureExt as _;
 use tokio::time::Instant;
 
 use super::restore;
+use crate::kafka::activity::Counts;
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
 use crate::kafka::errors::{self, ProduceFailure};
@@ -127,8 +128,12 @@ pub(in crate::kafka) async fn handle(
     let mut group = Group::default();
     {
         let mut appends = pin!(async {
+            let partitions = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
+            let batches = partitions.flat_map(|partition| &partition.records);
+            let batch_bytes = batches.map(|batch| batch.len() as u64).sum();
             let parts = Parts::of(body, &mut request.topic_data);
-            let mut request_appends = Appends { verified: &verified, parts, group: &mut group };
+            let mut request_appends =
+                Appends { verified: &verified, parts, group: &mut group, batch_bytes };
             for topic in request.topic_data {
                 topics.push(
                     append_topic(broker, call, &image, topic, accepted, &mut request_appends).await,
@@ -158,11 +163,13 @@ pub(in crate::kafka) async fn handle(
     }
     let wait_ms = request.timeout_ms.clamp(0, limits::PRODUCE_WAIT_MS_MAX).unsigned_abs();
     let deadline = Instant::now() + Duration::from_millis(u64::from(wait_ms));
+    call.trace.awaits(group.watch());
     let broker = Arc::clone(broker);
     let call = call.clone();
     let later = async move {
         let mut topics = topics;
-        finish_waiting_rows(&broker, &mut topics, group.commit(deadline).await, call.version);
+        let outcomes = group.commit(deadline).await;
+        finish_waiting_rows(&broker, &call, &mut topics, outcomes);
         for redirect in redirects {
             Box::pin(redirect.wait(&broker.context.metadata, deadline)).await;
         }
@@ -207,6 +214,8 @@ struct Appends<'a> {
     parts: Parts,
     /// The request's writes, whose commits are awaited together.
     group: &'a mut Group,
+    /// The size of all of the request's batches.
+    batch_bytes: u64,
 }
 
 async fn append_topic(
@@ -225,6 +234,11 @@ async fn append_topic(
         }
         target => target.as_ref().ok().map(|target| Topic::Name(target.name.clone())),
     };
+    let id = match &target {
+        Ok(target) => target.id,
+        Err(_) => image.topic_by_name(&topic.name).map_or(topic.topic_id, |known| known.id),
+    };
+    let mut load = call.trace.topic(id, appends.batch_bytes);
     let mut traffic = Traffic::default();
     let mut has_keys = false;
     let senders_partition_count = topic.unknown_tagged_fields.count(KNOWN_PARTITIONS_TAG);
@@ -249,9 +263,12 @@ async fn append_topic(
                 append(broker, call, image, write, appends).await
             }
         };
-        if let Ok(Written { appended, .. }) = &result {
-            Metrics::add(&broker.context.metrics.produce_bytes, batch_bytes);
-            traffic.add(appended, batch_bytes);
+        match &result {
+            Ok(Written { appended, .. }) => {
+                Metrics::add(&broker.context.metrics.produce_bytes, batch_bytes);
+                load.add(index, traffic.add(appended, batch_bytes));
+            }
+            Err(_) => load.add(index, Counts::error()),
         }
         let row = match result {
             Ok(Written { appended, waits: true }) => Row::Waiting { appended, sent },
@@ -282,7 +299,7 @@ async fn append(
     call: &Call,
     image: &Image,
     write: Write<'_>,
-    Appends { verified, parts, group }: &mut Appends<'_>,
+    Appends { verified, parts, group, .. }: &mut Appends<'_>,
 ) -> Result<Written, ProduceFailure> {
     let Write { target, index, mut batch, acks, sent, senders_partition_count } = write;
     verified.check(&target.name, index)?;
@@ -408,18 +425,27 @@ fn check_single_batch(
 /// waiting row's commit, in order.
 fn finish_waiting_rows(
     broker: &Broker,
+    call: &Call,
     topics: &mut [TopicRows],
     mut outcomes: impl Iterator<Item = Result<(), partition::Error>>,
-    version: i16,
 ) {
-    for (_, row) in topics.iter_mut().flat_map(|topic| &mut topic.rows) {
-        let Row::Waiting { appended, sent } = row else { continue };
-        *row = match outcomes.next().expect("invariant: each write that waits has an outcome") {
-            Ok(()) => Row::Done(*appended),
-            Err(error) => {
-                Row::failed(broker, sent.as_ref(), errors::produce_failure(&error, version))
-            }
-        };
+    for TopicRows { target, rows, .. } in topics {
+        for (index, row) in rows {
+            let Row::Waiting { appended, sent } = row else { continue };
+            *row = match outcomes.next().expect("invariant: each write that waits has an outcome") {
+                Ok(()) => Row::Done(*appended),
+                Err(error) => {
+                    if let Some(target) = target {
+                        call.trace.commit_failed(target.id, *index);
+                    }
+                    Row::failed(
+                        broker,
+                        sent.as_ref(),
+                        errors::produce_failure(&error, call.version),
+                    )
+                }
+            };
+        }
     }
 }
 

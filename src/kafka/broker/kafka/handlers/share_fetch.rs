@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::delivery::state::Acquired;
 use crate::delivery::{FetchedRecords, Member, SessionError, SessionRequest};
+use crate::kafka::activity::Counts;
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
 use crate::kafka::metrics::Metrics;
@@ -102,6 +103,7 @@ async fn fetch(
     };
     if let Err(SessionError::LimitReached(_)) = member {
         // Delay the error, because clients retry at once.
+        let _idle = call.trace.idle();
         sleep_until(deadline).await;
     }
     let scope = ShareRequest { broker, call, delivery, member: member? };
@@ -192,5 +194,19 @@ fn finish_response(
     }
     Metrics::add(&context.metrics.fetch_bytes, record_bytes as u64);
     scope.call.quotas.charge(QuotaKind::Fetch, record_bytes);
+    for topic in &response.responses {
+        let partitions = topic.partitions.iter().map(|row| (row.partition_index, counts(row)));
+        scope.call.trace.traffic(topic.topic_id, record_bytes as u64, partitions);
+    }
     response
+}
+
+fn counts(row: &ShareFetchedPartition) -> Counts {
+    let length = |range: &AcquiredRecords| range.last_offset.0.abs_diff(range.first_offset.0) + 1;
+    Counts {
+        bytes_out: row.records.len() as u64,
+        records_out: row.acquired_records.iter().map(length).sum(),
+        errors: (row.error_code.is_err() || row.acknowledge_error_code.is_err()).into(),
+        ..Counts::default()
+    }
 }

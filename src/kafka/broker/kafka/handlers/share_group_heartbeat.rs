@@ -12,6 +12,7 @@ pub(in crate::kafka) async fn handle(
     call: &Call,
     request: ShareGroupHeartbeatRequest,
 ) -> ShareGroupHeartbeatResponse {
+    call.trace.for_group(&request.group_id);
     // A member epoch of 0 asks to join. `admit` refuses a new member if the coordinator's memory is
     // short and this caller has already added much state.
     let heartbeat = async {

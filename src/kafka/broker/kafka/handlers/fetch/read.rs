@@ -200,7 +200,7 @@ impl Reader<'_> {
             Box::pin(self.fill(wanted, rows, fetch_budget)).await;
             rows.iter().flatten().find(|row| row.backlog.is_some())?;
             rows.iter_mut().for_each(|slot| drop(slot.take_if(|row| !row.is_idle())));
-            lease = timeout_at(limits.memory_deadline, budget.take(0, batch_bytes_min)).await.ok();
+            lease = self.wait_for_memory(limits, batch_bytes_min).await;
         }
 
         let mut allows_oversized_batch = !limits.is_over_quota;
@@ -214,7 +214,7 @@ impl Reader<'_> {
             let Some(larger) = self.batch_limit.refused() else { break total };
             rows.iter_mut().for_each(|slot| drop(slot.take_if(|row| !row.is_idle())));
             drop(lease);
-            lease = timeout_at(limits.memory_deadline, budget.take(0, larger)).await.ok();
+            lease = self.wait_for_memory(limits, larger).await;
             if lease.is_some() {
                 batch_bytes_min = larger;
             } else {
@@ -228,6 +228,12 @@ impl Reader<'_> {
             lease.shrink_to(total);
         }
         lease
+    }
+
+    /// Reserves the memory of one batch, unless the fetch's wait for memory ends first.
+    async fn wait_for_memory(&self, limits: &Limits, batch_bytes: usize) -> Option<Lease> {
+        let reserving = self.broker.hooks.pools.responses.take(0, batch_bytes);
+        Box::pin(self.call.trace.memory(timeout_at(limits.memory_deadline, reserving))).await.ok()
     }
 
     /// Reads the missing rows within `fetch_budget`, and returns the bytes of their records.
@@ -323,7 +329,10 @@ impl Reader<'_> {
                             .min(partition.tiered().missing_bytes(request.offset).unwrap_or(0)
                                 as usize);
                 }
-                Row { backlog, is_loading, source: Some((partition, seen_changes)), ..row }
+                let offset_count =
+                    next.map_or(0, |next| next.0 - wanted.fetch_offset.0).max(0) as u64;
+                let source = Some((partition, seen_changes));
+                Row { offset_count, backlog, is_loading, source, ..row }
             }
             Err(code) => self.failed(image, key, &name, wanted, code),
         }

@@ -224,6 +224,7 @@ pub(super) async fn acquire(
                 until = until.min(Instant::now() + Duration::from_millis(RETRY_MS));
             }
         }
+        let _idle = scope.call.trace.idle();
         let _ = timeout_at(until, wake.notified()).await;
     }
     for slot in &mut slots {
@@ -273,7 +274,7 @@ async fn reserve_and_acquire(
 ) -> Result<Option<Lease>, usize> {
     let reserving = scope.broker.hooks.pools.responses.take(params.bytes_max, batch_bytes_min);
     let until = params.deadline.max(Instant::now() + Duration::from_millis(MEMORY_WAIT_MS));
-    let Ok(mut lease) = timeout_at(until, reserving).await else {
+    let Ok(mut lease) = scope.call.trace.memory(timeout_at(until, reserving)).await else {
         let ready = slots.iter_mut().filter(|slot| slot.has_records);
         ready.for_each(|slot| slot.deferred_error = Some(Error::Unavailable));
         return Ok(None);

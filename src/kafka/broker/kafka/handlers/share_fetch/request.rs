@@ -100,6 +100,7 @@ pub(in crate::kafka::handlers) fn admit<'a>(
     }
     let group = group.filter(|group| (1..=GROUP_NAME_BYTES_MAX).contains(&group.len()));
     let group = group.ok_or_else(|| Refusal::invalid("the group id is missing or too long"))?;
+    call.trace.for_group(group);
     let member = member.filter(|id| (1..=MEMBER_ID_CHARS_MAX).contains(&id.chars().count()));
     let member = member.ok_or_else(|| {
         Refusal::invalid(format!("a member id has 1 to {MEMBER_ID_CHARS_MAX} characters"))
