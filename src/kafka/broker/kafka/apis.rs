@@ -22,7 +22,7 @@ use super::rules::{
     self, AuthDecision, Rule, cluster, configs, groups, member, offsets, on_cluster, share,
     streams, topics, transactions,
 };
-use super::{cost, handlers};
+use super::{cost, events, handlers};
 use purlin_admin_api::tags;
 use purlin_base::protocol::header::decode_request;
 use purlin_base::protocol::{ApiKey, Reader, Request, messages};
@@ -50,6 +50,7 @@ static COMMANDS: &[Command] = commands! {
     DescribeCluster, tags::REGISTRY_TAG, InHandler, CommandOnly => commands::registry;
     DescribeCluster, tags::MIRROR_TAG, InHandler, CommandOnly => commands::extension;
     DescribeCluster, tags::RESTORE_POINT_TAG, Administrator, CommandOnly => commands::restore_point;
+    DescribeCluster, tags::INSPECT_TAG, InHandler, CommandOnly => super::inspect::serve;
     DescribeCluster, tags::REPORT_TAG, Observer, WithCarrier => commands::report;
     UpdateFeatures, tags::CONTROL_TAG, Administrator, CommandOnly => super::trust::serve;
     UpdateFeatures, tags::RESOLUTION_TAG, Administrator, CommandOnly => commands::bucket;
@@ -61,7 +62,7 @@ static COMMANDS: &[Command] = commands! {
 
 /// Passes the table of APIs to the macro `$with`. A row may end with these flags:
 ///
-/// - `audited` writes the request to the audit log.
+/// - `audited` writes the request to the audit log, and names its caller in the history of events.
 /// - `carrier` means that the request can carry one of Purlin's own commands in a tagged field.
 /// - `no_throttle_field` marks a response that cannot report a throttle time.
 macro_rules! apis {
@@ -195,7 +196,8 @@ pub(super) fn route<'a>(
                             decision => {
                                 let entry = audit_subjects!(request $(, $flag)*);
                                 let entry = audit::Entry::new(call, R::KEY, entry);
-                                let response = handle!($module, request $(, $flag)*).await;
+                                let handling = handle!($module, request $(, $flag)*);
+                                let response = attributed!(handling $(, $flag)*).await;
                                 entry.finish_with(&response);
                                 decision.amend(response)
                             }
@@ -231,6 +233,14 @@ pub(super) fn route<'a>(
             Vec::new()
         };
     }
+    macro_rules! attributed {
+        ($handling:ident, audited $(, $flag:ident)*) => {
+            events::cause(call).scope($handling)
+        };
+        ($handling:ident $(, $flag:ident)*) => {
+            $handling
+        };
+    }
     macro_rules! handle {
         ($module:ident, $request:ident $(, audited)?, carrier) => {
             commands::serve(COMMANDS, broker, call, $request, |request| {
@@ -251,6 +261,7 @@ pub(super) fn route<'a>(
             (_, _) = (&mut $response, call.quotas.throttle_time_ms())
         };
     }
+    call.conduct.note(api);
     Ok(apis!(table))
 }
 

@@ -6,6 +6,7 @@ use super::resources::ResourceError;
 use crate::kafka::audit::Entry;
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
+use crate::kafka::events;
 use purlin_base::limits::access::{CHANGES_PER_REQUEST_MAX, MEMBERSHIPS_MAX};
 use purlin_base::protocol::messages::delete_acls::DeleteAclsFilter;
 use purlin_base::protocol::{ApiKey, ErrorCode, Str};
@@ -78,7 +79,8 @@ pub(super) async fn commit(
     check_count(changes.len())?;
     check_capacity(&applied(broker), &changes)?;
     let entry = Entry::new(call, api, changes.iter().map(Change::to_string).collect());
-    let result = broker.context.metadata.alter_access(changes).await.map_err(ResourceError::from);
+    let committing = events::cause(call).scope(broker.context.metadata.alter_access(changes));
+    let result = committing.await.map_err(ResourceError::from);
     entry.finish(result.as_ref().err().map(|refused| refused.code).as_slice());
     result
 }

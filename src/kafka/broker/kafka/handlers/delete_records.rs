@@ -1,5 +1,6 @@
 //! DeleteRecords: moves a partition's log start offset up (KIP-107).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,9 +11,11 @@ use tokio::time::{Instant, timeout_at};
 use super::save_before_delete::{UnsavedRecords, image_for_deletion};
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
+use crate::kafka::events::{self, OffsetChange, Position};
 use crate::kafka::tiered_storage::Removal;
 use crate::kafka::view::View;
 use crate::kafka::{errors, topics};
+use purlin_admin_api::events::{SubjectKind, kind};
 use purlin_admin_api::tags::{REFUSAL_TAG, UNSAVED_TAG};
 use purlin_base::env::spawn;
 use purlin_base::protocol::ErrorCode;
@@ -23,10 +26,10 @@ use purlin_base::protocol::messages::delete_records::{
 use purlin_base::types::bounds::LogBounds;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset};
 use purlin_coordinator::roles::Role;
-use purlin_metadata::Image;
 use purlin_metadata::limits::CONTROL_CALL_MS_MAX;
 use purlin_metadata::state::Refusal;
 use purlin_metadata::state::bounds::{Advance, AdvanceBounds};
+use purlin_metadata::{Draft, Image};
 use purlin_replication::partition::Partition;
 
 /// Responds once the records are gone from every replica that is alive.
@@ -59,6 +62,7 @@ pub(in crate::kafka) async fn handle(
         &UnsavedRecords::after_saving(broker, removals, request.timeout_ms, keeps_unsaved).await;
     valid.retain(|deletion| unsaved.refusal(deletion.partition.topic_id()).is_none());
     let commit_result = commit_log_starts(broker, &image, &valid, deadline).await;
+    record_events(broker, call, &image, &valid);
     let rows = request.topics.iter().zip(checked).map(|(topic, checked)| {
         join_all(topic.partitions.iter().zip(checked).map(move |(requested, checked)| async move {
             let id = checked.as_ref().ok().map(|deletion| deletion.partition.topic_id());
@@ -183,6 +187,30 @@ async fn commit_log_starts(
     let deadline = deadline.max(Instant::now() + Duration::from_millis(CONTROL_CALL_MS_MAX));
     let committed = metadata.advance_bounds(AdvanceBounds::batches(advances), deadline).await;
     committed.map_err(|_| ErrorCode::RequestTimedOut)
+}
+
+/// Records the log starts that have advanced since the image `earlier`, with one event per topic.
+fn record_events(broker: &Broker, call: &Call, earlier: &Image, deletions: &[&Deletion]) {
+    let later = broker.context.metadata.image();
+    let mut by_topic: BTreeMap<_, Vec<OffsetChange>> = BTreeMap::new();
+    for deletion in deletions {
+        let start = |image: &Image| deletion.committed_bounds(image).map(|bounds| bounds.start());
+        if let (Some(from), Some(to)) = (start(earlier), start(&later))
+            && from < deletion.upto
+            && deletion.upto <= to
+        {
+            let name = deletion.partition.topic_partition();
+            let [from, to] = [from, deletion.upto].map(Position::At);
+            let change = OffsetChange { partition: name.partition, from, to };
+            by_topic.entry(name.topic.clone()).or_default().push(change);
+        }
+    }
+    for (topic, changes) in by_topic {
+        let draft = Draft::new(kind::RECORDS_DELETED, SubjectKind::Topic, topic);
+        if let Some(draft) = events::with_offsets(draft, changes) {
+            events::record(broker, call, draft);
+        }
+    }
 }
 
 /// Applies the committed log start, and waits for the live replicas. Returns the low watermark.

@@ -1,18 +1,22 @@
 //! DeleteShareGroupOffsets: removes an empty share group's state for some topics (KIP-932).
 
+use super::alter_share_group_offsets::earlier_starts;
 use super::groups;
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
+use crate::kafka::events::{self, OffsetChange, Position};
+use purlin_admin_api::events::{SubjectKind, kind};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::delete_share_group_offsets::{
     DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse, DeletedShareTopic,
 };
 use purlin_base::types::TopicId;
 use purlin_coordinator::share::Refusal;
+use purlin_metadata::Draft;
 
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
-    _: &Call,
+    call: &Call,
     request: DeleteShareGroupOffsetsRequest,
 ) -> DeleteShareGroupOffsetsResponse {
     if request.topics.is_empty() && !request.group_id.is_empty() {
@@ -33,6 +37,7 @@ pub(in crate::kafka) async fn handle(
         }
         responses.push(row);
     }
+    let earlier = earlier_starts(broker, &request.group_id).await.unwrap_or_default();
     let delete = broker.context.coordinators.shares().delete_offsets(&request.group_id, known);
     let results = match groups::with_quorum(broker, delete).await {
         Ok(results) => results,
@@ -46,7 +51,20 @@ pub(in crate::kafka) async fn handle(
     };
     for (row, result) in responses.iter_mut().filter(|row| row.error_code.is_ok()).zip(results) {
         match result {
-            Ok(true) => {}
+            Ok(true) => {
+                let starts = earlier.iter().filter(|(id, _)| id.topic_id == row.topic_id);
+                let changes = starts.map(|(id, from)| OffsetChange {
+                    partition: id.partition,
+                    from: *from,
+                    to: Position::Absent,
+                });
+                let draft =
+                    Draft::new(kind::OFFSETS_DELETED, SubjectKind::Group, &request.group_id)
+                        .in_topic(&row.topic_name)
+                        .detail(format!("topic {}", row.topic_name));
+                let detailed = events::with_offsets(draft.clone(), changes.collect());
+                events::record(broker, call, detailed.unwrap_or(draft));
+            }
             Ok(false) => {
                 let message = "the group has no offsets for this topic";
                 row.topic_id = TopicId::ZERO;

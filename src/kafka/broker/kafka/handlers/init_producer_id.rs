@@ -4,12 +4,16 @@
 use super::transactions;
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
-use purlin_base::protocol::ErrorCode;
+use crate::kafka::events;
+use purlin_admin_api::events::{SubjectKind, kind};
 use purlin_base::protocol::messages::init_producer_id::{
     InitProducerIdRequest, InitProducerIdResponse,
 };
+use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{ProducerEpoch, ProducerId};
-use purlin_coordinator::txn::{Operation, Producer};
+use purlin_coordinator::txn::record::State;
+use purlin_coordinator::txn::{Operation, Producer, Response};
+use purlin_metadata::Draft;
 
 /// First version that knows the error PRODUCER_FENCED (KIP-588).
 const FENCED_SINCE: i16 = 4;
@@ -66,8 +70,29 @@ async fn allocate(
             let held = Producer { id: request.producer_id, epoch: request.producer_epoch };
             let timeout_ms = request.transaction_timeout_ms;
             let held = knows_id.then_some(held);
-            transactions::run_operation(broker, call, id, Operation::Init { timeout_ms, held })
-                .await
+            // A tool aborts a transaction by fencing its producer. A producer that restarts does
+            // the same, which is routine, and no event.
+            let is_tool = !knows_id && call.conduct.is_tool(call.client_id.as_deref());
+            let open = if is_tool { open_transaction(broker, id).await } else { None };
+            let init = Operation::Init { timeout_ms, held };
+            let result = transactions::run_operation(broker, call, id, init).await;
+            if let (Some(producer), Ok(_) | Err(ErrorCode::ConcurrentTransactions)) = (open, result)
+            {
+                let draft = Draft::new(kind::TRANSACTION_ABORTED, SubjectKind::Transaction, id);
+                events::record(broker, call, draft.detail(format!("producer {producer}")));
+            }
+            result
         }
+    }
+}
+
+/// The producer of the id's open transaction, if it has one.
+async fn open_transaction(broker: &Broker, id: &Str) -> Option<ProducerId> {
+    let coordinator = transactions::coordinator(broker).ok()?;
+    match coordinator.call(id, &Operation::Describe, None, None).await {
+        Ok(Response::Described(stored)) if stored.state == State::Ongoing => {
+            Some(stored.producer_id)
+        }
+        _ => None,
     }
 }

@@ -24,6 +24,7 @@ use purlin_base::protocol::messages::metadata::{
 };
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{NodeId, PartitionIndex, TopicId, TopicName};
+use purlin_metadata::Cause;
 use purlin_metadata::state::{Command, CreateTopics, NewTopic, Partition, Response, Topic};
 use purlin_security::access::{Operation, Resource, Session, audit};
 
@@ -374,9 +375,9 @@ async fn auto_create_topics(
         validate_only: false,
         now: context.clock.now(),
     });
-    let response: Result<Response, purlin_metadata::Error> =
-        context.metadata.propose(command).await;
-    match response {
+    let cause =
+        Cause::user(session, client_id).because("the client used a topic that did not exist");
+    match cause.scope(context.metadata.propose(command)).await {
         Ok(Response::CreateTopics(results)) => {
             for result in results {
                 match result.outcome {

@@ -1,5 +1,7 @@
 //! OffsetCommit: answered once the offsets are on the disks of all in-sync replicas.
 
+pub(super) mod resets;
+
 use super::groups;
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
@@ -9,6 +11,7 @@ use purlin_base::protocol::messages::offset_commit::{
     OffsetCommitTopicResult,
 };
 use purlin_coordinator::{Request, Response};
+use resets::PossibleReset;
 
 /// Handles the request.
 pub(in crate::kafka) async fn handle(
@@ -18,12 +21,17 @@ pub(in crate::kafka) async fn handle(
 ) -> OffsetCommitResponse {
     let group = request.group_id.clone();
     let topics = request.topics.clone();
+    let possible_reset = PossibleReset::of(broker, call, &request).await;
     let request = Request::OffsetCommit(request);
     let result = groups::send_request(broker, call, &group, request, |response| match response {
         Response::OffsetCommit(response) => Some(response),
         _ => None,
     });
-    result.await.unwrap_or_else(|error_code| refused(&topics, error_code))
+    let response = result.await.unwrap_or_else(|error_code| refused(&topics, error_code));
+    if let Some(possible_reset) = possible_reset {
+        possible_reset.conclude(broker, call, (&group, &topics), &response);
+    }
+    response
 }
 
 /// Builds the response that refuses the whole request. Every partition gets the same error, because

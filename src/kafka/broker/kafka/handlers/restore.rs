@@ -128,8 +128,10 @@ fn append(
     })?;
     Metrics::add(&broker.context.metrics.produce_bytes, batches.len() as u64);
     let mut traffic = topics::Traffic::default();
-    traffic.add(&appended, batches.len() as u64);
-    traffic.record(&partition.topic_partition().topic);
+    let counts = traffic.add(&appended, batches.len() as u64);
+    let name = partition.topic_partition();
+    traffic.record(&name.topic);
+    call.trace.traffic(partition.topic_id(), batches.len() as u64, [(name.partition, counts)]);
     let version = call.version;
     Ok(Box::pin(async move {
         let committed = partition.committed(&appended, deadline).await;

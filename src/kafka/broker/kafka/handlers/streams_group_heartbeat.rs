@@ -4,7 +4,7 @@ use super::{create_topics, groups};
 use crate::kafka::audit::{self, Audited as _};
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
-use crate::kafka::topics;
+use crate::kafka::{events, topics};
 use purlin_base::protocol::messages::create_topics::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
@@ -26,6 +26,7 @@ pub(in crate::kafka) async fn handle(
     call: &Call,
     request: StreamsGroupHeartbeatRequest,
 ) -> StreamsGroupHeartbeatResponse {
+    call.trace.member_of(&request.group_id, []);
     groups::with_quorum(broker, heartbeat(broker, call, request)).await.unwrap_or_else(|refusal| {
         StreamsGroupHeartbeatResponse {
             error_code: refusal.code,
@@ -98,7 +99,8 @@ async fn create(broker: &Broker, call: &Call, missing: Vec<InternalTopic>) -> Re
     let request =
         CreateTopicsRequest { topics, timeout_ms: CREATION_WAIT_MS, ..Default::default() };
     let entry = audit::Entry::new(call, ApiKey::CreateTopics, request.subjects());
-    let response = create_topics::handle(broker, call, request).await;
+    let cause = events::cause(call).because("the topology of a streams group needs it");
+    let response = cause.scope(create_topics::handle(broker, call, request)).await;
     entry.finish_with(&response);
     let failed = response
         .topics

@@ -3,19 +3,21 @@
 
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
-use crate::kafka::{topics, writability};
+use crate::kafka::{events, topics, writability};
+use purlin_admin_api::events::{SubjectKind, kind};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerPartitionResult, WritableTxnMarkerResult,
     WritableTxnMarkerTopicResult, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 use purlin_base::types::PartitionIndex;
+use purlin_metadata::Draft;
 use purlin_replication::partition::Marker;
 
 /// Handles the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
-    _: &Call,
+    call: &Call,
     request: WriteTxnMarkersRequest,
 ) -> WriteTxnMarkersResponse {
     let mut response = WriteTxnMarkersResponse::default();
@@ -27,7 +29,7 @@ pub(in crate::kafka) async fn handle(
             for &partition_index in &topic.partition_indexes {
                 partitions.push(WritableTxnMarkerPartitionResult {
                     partition_index,
-                    error_code: write(broker, requested, &topic.name, partition_index).await,
+                    error_code: write(broker, call, requested, &topic.name, partition_index).await,
                     ..Default::default()
                 });
             }
@@ -46,6 +48,7 @@ pub(in crate::kafka) async fn handle(
 /// Writes the requested marker to one partition, and returns that partition's error code.
 async fn write(
     broker: &Broker,
+    call: &Call,
     requested: &WritableTxnMarker,
     topic: &str,
     index: PartitionIndex,
@@ -70,6 +73,10 @@ async fn write(
     let code = broker.context.coordinators.transactions().write_marker(&marker, &name).await;
     if code == ErrorCode::None {
         purlin_base::warn!(partition = %name, ?marker, "a client wrote a transaction marker");
+        let draft = Draft::new(kind::TRANSACTION_ABORTED, SubjectKind::Topic, topic)
+            .detail(format!("partition {index}, producer {}", marker.producer_id))
+            .became(Some(if marker.commit { "committed" } else { "aborted" }));
+        events::record(broker, call, draft);
     }
     code
 }
