@@ -24,6 +24,8 @@ use purlin_metadata::state::State;
 use purlin_metadata::state::configs::defaults;
 use purlin_settings::broker::OFFSETS_RETENTION_MINUTES;
 use std::convert::Infallible;
+use std::sync::Arc;
+use tokio::sync::Notify;
 
 /// A request to a shard of groups.
 #[derive(Debug)]
@@ -196,13 +198,24 @@ impl Machine for Groups {
     }
 }
 
-impl Driver<Groups> for Settings {
+/// Creates the shards of groups, and reports their changes.
+#[derive(Debug)]
+pub(super) struct GroupDriver {
+    pub(super) settings: Settings,
+    /// Notified when members or their assignments may have changed.
+    pub(super) reassigned: Arc<Notify>,
+}
+
+impl Driver<Groups> for GroupDriver {
     fn create(&self) -> Groups {
-        Groups::new(self.group_config())
+        Groups::new(self.settings.group_config())
     }
 
     fn appended(&self, records: &[EncodedRecord]) {
         super::changes::report(records);
+        if records.iter().any(|record| !record.is_offset()) {
+            self.reassigned.notify_one();
+        }
     }
 
     fn perform(&self, effect: Infallible, _: LeaderEpoch) -> BoxFuture<'_, GroupRequest> {

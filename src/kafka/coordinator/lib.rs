@@ -31,6 +31,7 @@ mod groups;
 pub mod limits;
 pub mod machine;
 mod network;
+pub mod observer;
 pub mod roles;
 pub mod runtime;
 mod settings;
@@ -51,7 +52,7 @@ pub use settings::{OffsetsTopic, Settings};
 
 use futures::future::BoxFuture;
 use group::Groups;
-use groups::{GroupRequest, GroupResponse};
+use groups::{GroupDriver, GroupRequest, GroupResponse};
 use purlin_admin_api::positions::CommittedOffset;
 use purlin_base::env::clock::Clock;
 use purlin_base::env::shutdown::Shutdown;
@@ -65,6 +66,7 @@ use runtime::source::Source;
 use runtime::{LocalNode, Runtime};
 use share::Shares;
 use std::sync::Arc;
+use tokio::sync::Notify;
 use transactions::{Network, Transactions};
 
 /// The coordinators of this node.
@@ -75,6 +77,8 @@ pub struct Coordinators {
     shares: Arc<Shares>,
     /// Limits how much stored state one user or address may create while memory is short.
     admission: admission::Admission,
+    /// Notified when a group's members or their assignments may have changed.
+    reassigned: Arc<Notify>,
 }
 
 impl Coordinators {
@@ -113,12 +117,15 @@ impl Coordinators {
         network: Option<Network>,
     ) -> Arc<Self> {
         let spec = (&settings.topic).into();
-        let groups = Arc::new(Runtime::<Groups>::new(local, spec, Arc::new(settings)));
+        let reassigned = Arc::new(Notify::new());
+        let driver = GroupDriver { settings, reassigned: Arc::clone(&reassigned) };
+        let groups = Arc::new(Runtime::<Groups>::new(local, spec, Arc::new(driver)));
         let network = network.map(Arc::new);
         let shares = Arc::new(Shares::new(Arc::clone(&groups), config, network.clone()));
         let transactions =
             Arc::new(Transactions::new(Arc::clone(&groups), config, network, Arc::clone(&shares)));
-        Arc::new(Self { groups, transactions, shares, admission: admission::Admission::default() })
+        let admission = admission::Admission::default();
+        Arc::new(Self { groups, transactions, shares, admission, reassigned })
     }
 
     /// This node's id, metadata, partitions and clock, with which another state machine can run in
@@ -246,6 +253,11 @@ impl Coordinators {
             shard.inspect(|groups| groups.list_offsets(&mut all, &mut count_max));
         }
         all
+    }
+
+    /// Tells this node's groups what the logs of their partitions hold.
+    pub fn observer(&self) -> observer::Observer<'_> {
+        observer::Observer::new(&self.groups, &self.reassigned)
     }
 
     /// How many of the transactions that this node coordinates have not completed.

@@ -26,6 +26,7 @@
 //! | `share` | the membership of share groups (KIP-932) |
 //! | `streams` | the groups of Kafka Streams (KIP-1071) |
 //! | `offsets` | committed offsets: kept, fetched, expired |
+//! | `activity` | what explains a group's lag, and is not stored |
 //! | `table` | the groups and offsets that the records describe |
 //! | `timers` | the timeouts of sessions and rebalances, and periodic work |
 //! | `dispatch` | requests that go to whichever protocol a group has |
@@ -33,6 +34,7 @@
 //! [`Groups`] owns the table and the timers. For one step it lends them to the rules of a protocol:
 //! `ClassicGroups`, `ConsumerGroups`, `ShareGroups` or `StreamsGroups`.
 
+mod activity;
 mod api;
 mod classic;
 mod config;
@@ -56,7 +58,7 @@ pub use crate::machine::{Now, Ticket, Topic, Topics, TopicsChange};
 pub use api::{Call, Caller, FetchOffsets, Request, Response};
 pub use config::GroupConfig;
 pub(super) use offsets::DELETED_TOPIC_ERROR;
-pub use offsets::{CopyMode, GroupType, TopicOffsets, UnreadCount};
+pub use offsets::{CopyMode, GroupType, PartitionOffset, TopicOffsets, UnreadCount};
 pub use record::OffsetKey;
 pub use size::Size;
 pub use step::Effects;
@@ -109,6 +111,7 @@ impl Groups {
         self.table.groups.len() * super::admission::ITEM_BYTES
             + self.table.members_bytes
             + self.table.offsets.bytes()
+            + self.table.activity.bytes()
     }
 
     /// Estimates the size of the group's description, or returns `None` if there is no such group.
@@ -215,6 +218,7 @@ impl Groups {
             |name: &Str| self.table.groups.get(name).is_some_and(Group::is_empty_and_convertible);
         let handover_response =
             self.handovers.intercept(&step, &self.config, &self.table.offsets, &request, is_empty);
+        let leavers = self.table.leavers_of_request(now, &request);
         let response = match request {
             _ if handover_response.is_some() => handover_response,
             Request::JoinGroup(request) => self.join_group(&mut step, ticket, &caller, request),
@@ -228,7 +232,7 @@ impl Groups {
                 Some(self.commit_offsets(&mut step, caller.version, None, request))
             }
             Request::OffsetFetch(request) => {
-                Some(self.table.fetch_offsets(&step, &caller, &request))
+                Some(self.table.fetch_offsets(&step, &caller, &request, &self.timers, &self.config))
             }
             Request::OffsetDelete(request) => Some(self.table.delete_offsets(&mut step, &request)),
             Request::DescribeGroup(group) => Some(self.table.describe_group(&caller, &group)),
@@ -238,6 +242,7 @@ impl Groups {
             Request::ListGroups(request) => Some(self.table.list_groups(&request)),
             Request::DeleteGroup(group) => Some(self.delete_group(&mut step, &group)),
         };
+        self.table.record_departures(now, leavers);
         if let Some(response) = response {
             step.respond(ticket, response);
         }
@@ -266,7 +271,9 @@ impl Groups {
         let mut step = Step::new(now, topics);
         for _ in 0..GROUP_TIMERS_PER_STEP_MAX {
             let Some(timer) = self.timers.take_due(now.monotonic_ms) else { break };
+            let leavers = self.table.leavers_of_timer(&timer);
             self.on_timer(&mut step, timer);
+            self.table.record_departures(now, leavers);
             if step.should_yield() {
                 break;
             }

@@ -54,6 +54,11 @@ impl<'a> Step<'a> {
         self.effects.records.push(record);
     }
 
+    /// How many records the step has queued.
+    pub(super) fn record_count(&self) -> usize {
+        self.effects.records.len()
+    }
+
     /// Marks the step as slow, so that work that can wait is left to the next step.
     pub(super) fn mark_slow_work(&mut self) {
         self.has_done_slow_work = true;

@@ -5,6 +5,7 @@
 //! protocol applies its own records, in its own folder.
 
 use super::Topics;
+use super::activity::ActivityLog;
 use super::api::Response;
 use super::classic::ClassicGroup;
 use super::consumer::ConsumerGroup;
@@ -24,6 +25,8 @@ pub(super) struct GroupTable {
     pub(super) offsets: Offsets,
     /// The estimated memory of the members of all groups, including classic groups' assignments.
     pub(super) members_bytes: usize,
+    /// What this coordinator has seen since it loaded the shard. No record has it.
+    pub(super) activity: ActivityLog,
 }
 
 /// One group.
@@ -103,6 +106,7 @@ impl GroupTable {
         let replayed = replayed.expect("invariant: a record decodes from its own encoding");
         self.replay(replayed.expect("invariant: we write no kind of record that we do not know"));
         step.record(encoded);
+        self.activity.note_record(step.now, record);
     }
 }
 

@@ -177,6 +177,13 @@ impl<M: Machine> Shard<M> {
         }
     }
 
+    /// Changes a part of the machine's state that no record has, if the shard is serving.
+    pub(crate) fn annotate(&self, change: impl FnOnce(&mut M, Now, &ImageTopics<'_>)) {
+        if let State::Serving(serving) = &mut *self.lock() {
+            change(&mut serving.machine, self.now(), &ImageTopics(&self.metadata.image()));
+        }
+    }
+
     /// Waits until loading has succeeded or failed.
     pub(crate) async fn wait_until_loaded(&self) {
         // The sender lives as long as the shard.

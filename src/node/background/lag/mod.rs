@@ -5,6 +5,9 @@
 //! measured is reported as unknown. The *next record* of a committed offset is the first record
 //! that the group has yet to read. Its age is the group's lag in time.
 //!
+//! Coordinators read no logs, so this module also tells them where a log ended when a group without
+//! a commit began to read it, and at which offsets records wait.
+//!
 //! | where | what |
 //! |---|---|
 //! | `leader` | the calls that get offsets and timestamps from partition leaders |
@@ -28,7 +31,8 @@ use purlin_base::protocol::Str;
 use purlin_base::types::{PartitionId, TimestampMs};
 use purlin_broker::handles::Handles;
 use purlin_broker::kafka::CommittedAt;
-use purlin_coordinator::group::TopicOffsets;
+use purlin_coordinator::group::{PartitionOffset, TopicOffsets};
+use purlin_coordinator::observer::Scope;
 use purlin_metadata::Image;
 use purlin_metadata::state::Topic;
 use purlin_metadata::state::configs::TopicConfig;
@@ -39,6 +43,9 @@ use std::time::Duration;
 
 /// Milliseconds between two measurements of the groups' lag.
 const GROUP_LAG_INTERVAL_MS: u64 = 10_000;
+
+/// The shortest time between two searches for newly assigned partitions.
+const ASSIGNMENTS_PAUSE: Duration = Duration::from_millis(20);
 
 /// A group without members is active for this long after a commit, so that a daily job counts.
 const ACTIVE_AFTER_COMMIT_MS: i64 = 25 * 3_600_000;
@@ -54,7 +61,9 @@ type Extents = BTreeMap<PartitionId, Extent>;
 pub(crate) struct GroupLag {
     pub(crate) group: Str,
     pub(crate) topic: Str,
-    /// The group's lag in offsets and in time, over all partitions of the topic.
+    /// The group's lag in offsets and in time, over all partitions of the topic. Where a partition
+    /// without a commit leaves a figure unknown, this has its known part, unless that is zero.
+    /// Otherwise one idle partition would silence the alerts about all others.
     pub(crate) position: GroupPosition,
     /// The retention limit that the group is close to. This field and `has_lost_recently` are set
     /// only if the group has members or a recent commit.
@@ -109,6 +118,7 @@ impl Lags {
 
     /// Measures the lag of this node's groups, and replaces `readings` with the result.
     async fn measure(&self, node: &Handles) {
+        find_origins(node, Scope::All).await;
         // The number of measured offsets is capped to bound the cost. Tools are not affected,
         // because they compute the lag of one group at a time on request.
         let mut group_offsets = node.coordinators.topic_offsets(GROUP_LAG_OFFSETS_MAX);
@@ -123,6 +133,12 @@ impl Lags {
             .extend(committed_offsets(&group_offsets).map(|(partition_id, _)| partition_id));
         let extents = leader::extents(node, partition_ids).await;
         self.fetch_uncached_next_records(node, &extents, committed_offsets(&group_offsets)).await;
+
+        let mut waiting = BTreeMap::new();
+        waiting.extend(committed_offsets(&group_offsets).filter_map(|at| {
+            Some((at, self.next_records.lock().is_held(at, extents.get(&at.0)?)?))
+        }));
+        node.coordinators.observer().set_waiting(&waiting, GROUP_LAG_OFFSETS_MAX);
 
         let mut cache = self.next_records.lock();
         cache.forget_unused();
@@ -149,13 +165,24 @@ impl Lags {
     }
 }
 
+/// Tells the coordinators the current offsets of the assigned partitions that have neither a commit
+/// nor an origin.
+async fn find_origins(node: &Handles, scope: Scope) {
+    let observer = node.coordinators.observer();
+    let partition_ids = observer.track_assignments(scope, GROUP_LAG_OFFSETS_MAX);
+    if !partition_ids.is_empty() {
+        let extents = leader::extents(node, partition_ids).await;
+        observer.set_origins(&|partition_id| extents.get(&partition_id).map(Extent::range));
+    }
+}
+
 /// Flattens the groups' offsets into pairs of a partition and a committed offset.
 fn committed_offsets(group_offsets: &[TopicOffsets]) -> impl Iterator<Item = CommittedAt> {
     group_offsets.iter().flat_map(|offsets| {
         offsets
             .partitions
             .iter()
-            .map(|(index, offset, _)| (PartitionId::new(offsets.topic_id, *index), *offset))
+            .map(|row| (PartitionId::new(offsets.topic_id, row.index), row.offset))
     })
 }
 
@@ -178,41 +205,54 @@ impl LagInputs<'_> {
         let mut retention_risk = None;
         let mut lost_at = TimestampMs::NONE;
         let mut is_losing = false;
-        let position =
-            GroupPosition::total(offsets.partitions.iter().map(|&(index, committed, unread)| {
-                let partition_id = PartitionId::new(topic.id, index);
-                let extent = self.extents.get(&partition_id);
-                let log_start = topic.bounds(index).start();
-                let detail = Detail {
-                    age_ms: extent.and_then(|extent| {
-                        self.next_records.age_ms((partition_id, committed), extent, self.now)
-                    }),
-                    deleted_unread: unread.total(committed, log_start),
-                };
-                let position =
-                    GroupPosition::new(committed, extent.map(Extent::range), Some(detail));
-                // A *pause* is a time that does not count towards retention, such as the time that
-                // a restored record spent in a backup. The risk that retention deletes the record
-                // is judged by its age minus its pauses.
-                let pauses = self.image.retention_pauses(topic, index);
-                let effective_age_ms = position.age_ms.map(|age_ms| {
-                    let written = TimestampMs(self.now.0.saturating_sub(age_ms));
-                    self.now.since(pauses.aged_from(committed, written)).0
-                });
-                let effective = GroupPosition { age_ms: effective_age_ms, ..position };
-                retention_risk = RetentionRisk::sooner(
-                    retention_risk,
-                    extent.and_then(|extent| RetentionRisk::of(config, extent, effective)),
-                );
-                lost_at = lost_at.max(unread.lost_at());
-                is_losing |= unread.is_losing(committed, log_start);
-                position
-            }));
+        let mut is_lag_partial = offsets.has_unknown_origin;
+        let mut is_loss_partial = false;
+        let mut position = GroupPosition::total(offsets.partitions.iter().map(|row| {
+            let PartitionOffset { index, offset: committed, unread, origin } = *row;
+            let partition_id = PartitionId::new(topic.id, index);
+            let extent = self.extents.get(&partition_id);
+            let log_start = topic.bounds(index).start();
+            let detail = Detail {
+                age_ms: extent.and_then(|extent| {
+                    self.next_records.age_ms((partition_id, committed), extent, self.now)
+                }),
+                deleted_unread: unread.total(committed, log_start),
+                origin,
+                ..Detail::default()
+            };
+            let range = extent.map(Extent::range);
+            let position = GroupPosition::new(committed, range, Some(detail));
+            if origin.is_some() {
+                let exact = GroupPosition::uncommitted(range, Some(detail));
+                is_lag_partial |= exact.lag.is_none();
+                is_loss_partial |= exact.deleted_unread.is_none();
+            }
+            // A *pause* is a time that does not count towards retention, such as the time that
+            // a restored record spent in a backup. The risk that retention deletes the record
+            // is judged by its age minus its pauses.
+            let pauses = self.image.retention_pauses(topic, index);
+            let effective_age_ms = position.age_ms.map(|age_ms| {
+                let written = TimestampMs(self.now.0.saturating_sub(age_ms));
+                self.now.since(pauses.aged_from(committed, written)).0
+            });
+            let effective = GroupPosition { age_ms: effective_age_ms, ..position };
+            retention_risk = RetentionRisk::sooner(
+                retention_risk,
+                extent.and_then(|extent| RetentionRisk::of(config, extent, effective)),
+            );
+            lost_at = lost_at.max(unread.lost_at());
+            is_losing |= unread.is_losing(committed, log_start);
+            position
+        }));
+        position.lag = position.lag.filter(|lag| *lag > 0 || !is_lag_partial);
+        position.age_ms = position.age_ms.filter(|age_ms| *age_ms > 0 || !is_lag_partial);
+        position.deleted_unread =
+            position.deleted_unread.filter(|count| *count > 0 || !is_loss_partial);
         // If retention has deleted exactly one offset that the group had not read, that may have
         // been just a transaction marker. It counts as a loss only if the previous measurement
         // found a record for the group to read. `is_losing` means more than one offset.
         let is_new_loss = earlier.map_or(is_losing, |earlier| {
-            position.deleted_unread > earlier.position.deleted_unread
+            position.deleted_unread.unwrap_or(0) > earlier.position.deleted_unread.unwrap_or(0)
                 && (is_losing || earlier.position.age_ms > Some(0))
         });
         let lost_at = match is_new_loss {
@@ -243,13 +283,26 @@ fn is_active(offsets: &TopicOffsets, now: TimestampMs) -> bool {
     offsets.has_members || is_within(offsets.committed_at, now, ACTIVE_AFTER_COMMIT_MS)
 }
 
-/// Measures the lag every few seconds, until the shutdown.
+/// Measures the lag every few seconds, and follows new assignments at once, until the shutdown.
 pub(crate) async fn watch(lags: Arc<Lags>, node: Arc<Handles>, mut shutdown: Shutdown) {
-    while crate::tasks::sleep(Duration::from_millis(GROUP_LAG_INTERVAL_MS), &mut shutdown).await {
-        tokio::select! {
-            () = shutdown.wait() => return,
-            () = lags.measure(&node) => {}
+    let mut stopping = shutdown.clone();
+    let measuring = async {
+        let interval = Duration::from_millis(GROUP_LAG_INTERVAL_MS);
+        while crate::tasks::sleep(interval, &mut stopping).await {
+            lags.measure(&node).await;
         }
+    };
+    let following = async {
+        loop {
+            node.coordinators.observer().reassigned().await;
+            find_origins(&node, Scope::Reassigned).await;
+            tokio::time::sleep(ASSIGNMENTS_PAUSE).await;
+        }
+    };
+    tokio::select! {
+        () = shutdown.wait() => {}
+        () = measuring => {}
+        () = following => {}
     }
 }
 
@@ -268,6 +321,7 @@ mod tests {
                 has_members,
                 committed_at: TimestampMs(0),
                 partitions: Vec::new(),
+                has_unknown_origin: false,
             };
             is_active(&offsets, TimestampMs(hours * 3_600_000))
         };

@@ -106,20 +106,28 @@ impl NextRecords {
         extent: &Extent,
         now: TimestampMs,
     ) -> Option<i64> {
-        let from = committed.max(extent.start);
-        if from >= extent.end {
-            return Some(0);
-        }
-        match self
-            .partitions
-            .get(&partition_id)?
-            .get(&from)
-            .filter(|entry| entry.is_valid_for(extent))?
-            .next
-        {
+        match self.next((partition_id, committed), extent)? {
             Next::Record(_, timestamp) => lag::age_ms(timestamp, now),
             Next::Nothing => Some(0),
         }
+    }
+
+    /// Whether an open transaction holds the next record back. Returns `None` unless a next record
+    /// is known to exist.
+    pub(super) fn is_held(&self, at: CommittedAt, extent: &Extent) -> Option<bool> {
+        match self.next(at, extent)? {
+            Next::Record(offset, _) => Some(offset >= extent.last_stable),
+            Next::Nothing => None,
+        }
+    }
+
+    fn next(&self, (partition_id, committed): CommittedAt, extent: &Extent) -> Option<Next> {
+        let from = committed.max(extent.start);
+        if from >= extent.end {
+            return Some(Next::Nothing);
+        }
+        let entry = self.partitions.get(&partition_id)?.get(&from)?;
+        entry.is_valid_for(extent).then_some(entry.next)
     }
 
     /// Drops what nobody has asked for since the last call.

@@ -79,7 +79,7 @@ mod tests {
             compacted: Offset::ZERO,
             bytes: 1_000,
         };
-        let position = GroupPosition { lag: Some(lag), age_ms, deleted_unread: None };
+        let position = GroupPosition { lag: Some(lag), age_ms, ..GroupPosition::default() };
         RetentionRisk::within(limits, &extent, position)
             .map(|retention_risk| (retention_risk.limit, retention_risk.left_ms))
     }

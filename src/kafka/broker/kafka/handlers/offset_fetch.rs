@@ -72,8 +72,10 @@ async fn add_unread_record_ages(broker: &Broker, groups: &mut [OffsetFetchGroupR
             };
             id =
                 id.or_else(|| Some(broker.context.metadata.image().topic_by_name(&topic.name)?.id));
-            if let Some(id) = id {
-                offsets.push((PartitionId::new(id, row.partition_index), row.committed_offset));
+            // A partition without a commit counts from its origin, once that is known.
+            let offset = detail.origin.map_or(row.committed_offset, |origin| origin.from);
+            if let Some(id) = id.filter(|_| offset >= Offset::ZERO) {
+                offsets.push((PartitionId::new(id, row.partition_index), offset));
                 rows.push((row, detail));
             }
         }

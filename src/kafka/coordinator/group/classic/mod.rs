@@ -27,6 +27,7 @@ mod join;
 mod leave;
 mod member;
 mod rebalance;
+mod roster;
 mod state;
 mod sync;
 #[cfg(test)]

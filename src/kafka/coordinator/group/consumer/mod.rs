@@ -35,6 +35,7 @@ mod re2;
 mod reconcile;
 mod replay;
 mod resends;
+mod roster;
 mod scan;
 mod state;
 mod target;

@@ -8,6 +8,7 @@
 use super::copied::capped_source_offset;
 use super::recreated::Committer;
 use super::store::{Author, OFFSET_BYTES, may_be_same_topic};
+use super::unread::UnreadCount;
 use super::{OffsetKey, OffsetValue, unknown_topic_error};
 use crate::group::Groups;
 use crate::group::api::Response;
@@ -81,7 +82,18 @@ impl Groups {
                 (generation, _) => Committer::ClassicMember { generation },
             };
         let group = request.group_id.detach();
-        let commit = Commit { group, expire_time, transaction, committer, is_from_source_member };
+        let commit = Commit {
+            group,
+            expire_time,
+            transaction,
+            committer,
+            is_from_source_member,
+            is_by_non_member: self
+                .table
+                .groups
+                .get(&request.group_id)
+                .is_none_or(Group::is_empty_and_convertible),
+        };
         let result = |(requested, topic): (&OffsetCommitTopic, &Option<Topic>)| {
             let mut row = |row: &OffsetCommitPartition| {
                 let error_code = match (topic, group_error) {
@@ -268,6 +280,18 @@ impl Groups {
                 step.topics.log_start(topic.id, partition),
                 &mut value,
             );
+            if commit.is_by_non_member && value.offset >= old.offset {
+                let previous = old.commit_time;
+                self.table.note_commit_of_non_member(step.now, &key.group, previous);
+            }
+        } else if let Some(from) = self.table.activity.note_first_commit(
+            &key,
+            topic.id,
+            (!commit.is_by_non_member).then_some(value.offset),
+        ) {
+            // What was deleted while the partition had no commit stays counted.
+            let start = step.topics.log_start(topic.id, partition);
+            UnreadCount::NONE.accumulate(from, start, &mut value);
         }
         // The offset was lowered above if the member had read further in the source cluster than
         // the mirror had copied (the fork). The lower offset is stored, and the member gets
@@ -295,6 +319,9 @@ struct Commit {
     /// Whether the sender is unknown here because it joined the group in the cluster that this one
     /// mirrored (the source), and has since been switched to this cluster.
     is_from_source_member: bool,
+    /// Whether the group has no members, so that the sender is a tool or a consumer that assigns
+    /// its own partitions. Unlike `committer`, this also covers transactions.
+    is_by_non_member: bool,
 }
 
 /// An upper bound of the bytes of a request's records. Each record repeats the group and topic

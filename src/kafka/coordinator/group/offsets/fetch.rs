@@ -9,13 +9,13 @@
 
 use super::store::{Author, OFFSET_BYTES, StoredOffset, may_be_same_topic};
 use super::unread::UnreadCount;
-use super::{Offsets, unknown_topic_error};
-use crate::group::Groups;
-use crate::group::Size;
+use super::{OffsetKey, Offsets, unknown_topic_error};
 use crate::group::api::{Caller, FetchOffsets, Response};
 use crate::group::step::Step;
 use crate::group::table::{Group, GroupTable};
-use purlin_admin_api::lag::Detail;
+use crate::group::timers::Timers;
+use crate::group::{GroupConfig, Groups, Size};
+use purlin_admin_api::lag::{Detail, Origin};
 use purlin_admin_api::positions::{CommittedOffset, OffsetsCursor, OffsetsPage};
 use purlin_admin_api::tags::POSITION_TAG;
 use purlin_base::limits::PARTITIONS_MAX;
@@ -46,32 +46,37 @@ pub struct TopicOffsets {
     pub has_members: bool,
     /// The time of the latest commit, not counting offsets that a mirror copied.
     pub committed_at: TimestampMs,
-    /// Each partition, its committed offset, and how many offsets were deleted before the group
-    /// read them.
-    pub partitions: Vec<(PartitionIndex, Offset, UnreadCount)>,
+    /// The partitions with a commit, and then those that the group reads without one.
+    pub partitions: Vec<PartitionOffset>,
+    /// Whether the group also reads a partition that has neither a commit nor a known origin.
+    pub has_unknown_origin: bool,
+}
+
+/// A group's place in one partition.
+#[derive(Debug, Clone, Copy)]
+pub struct PartitionOffset {
+    pub index: PartitionIndex,
+    /// The committed offset or, without one, the first offset that the group has to read.
+    pub offset: Offset,
+    /// How many offsets were deleted before the group read them.
+    pub unread: UnreadCount,
+    /// Where the group began, if the partition has no commit.
+    pub origin: Option<Origin>,
 }
 
 impl Groups {
     /// Appends the offsets of whole topics to `all`, until `budget` (in partitions) is used up.
     pub(crate) fn list_offsets(&self, all: &mut Vec<TopicOffsets>, budget: &mut usize) {
-        for (group, topic, partition, committed) in self.table.offsets.store.rows() {
+        let first = all.len();
+        for (group, topic, index, committed) in self.table.offsets.store.rows() {
             if committed.offset < Offset::ZERO {
                 continue;
             }
             if all.last().is_none_or(|last| (&last.group, &last.topic) != (group, topic)) {
                 if *budget == 0 {
-                    return;
+                    break;
                 }
-                let has_subscribers =
-                    |state: &Group| !state.is_empty_and_convertible() && state.is_subscribed(topic);
-                all.push(TopicOffsets {
-                    group: group.clone(),
-                    topic: topic.clone(),
-                    topic_id: committed.topic_id(),
-                    has_members: self.table.groups.get(group).is_some_and(has_subscribers),
-                    committed_at: TimestampMs::NONE,
-                    partitions: Vec::new(),
-                });
+                all.push(self.table.topic_without_offsets(group, topic, committed.topic_id()));
             }
             let last = all.last_mut().expect("invariant: pushed with the first partition");
             // Offsets that a mirror copied from another cluster do not count as activity, because
@@ -79,15 +84,45 @@ impl Groups {
             if committed.author() != Author::Copier {
                 last.committed_at = last.committed_at.max(committed.commit_time);
             }
-            last.partitions.push((partition, committed.offset, committed.unread()));
+            let offset = committed.offset;
+            let unread = committed.unread();
+            last.partitions.push(PartitionOffset { index, offset, unread, origin: None });
             *budget = budget.saturating_sub(1);
+        }
+        let listed = all.len();
+        for topic in self.table.uncommitted_topics(None) {
+            let found = all[first..listed].binary_search_by(|offsets| {
+                (&offsets.group, &offsets.topic).cmp(&(topic.group, topic.name))
+            });
+            let offsets = match found {
+                Ok(at) => &mut all[first + at],
+                // The topic's commits may have been left out, and a part would pass for the whole.
+                Err(_) if *budget == 0 => continue,
+                Err(_) => {
+                    all.push(self.table.topic_without_offsets(topic.group, topic.name, topic.id));
+                    all.last_mut().expect("invariant: just pushed")
+                }
+            };
+            *budget = budget.saturating_sub(topic.partitions.len());
+            for (index, origin) in topic.partitions {
+                match origin {
+                    Some(Origin { from: offset, .. }) => {
+                        let unread = UnreadCount::NONE;
+                        offsets.partitions.push(PartitionOffset { index, offset, unread, origin });
+                    }
+                    None => offsets.has_unknown_origin = true,
+                }
+            }
         }
     }
 
     /// Estimates the size of a response with all offsets of the group.
     pub(crate) fn offsets_size(&self, group: &str) -> Size {
         let offsets = self.table.offsets.store.of_group(group, None);
-        offsets.map(|(_, _, committed)| Size { rows: 1, bytes: committed.metadata_bytes() }).sum()
+        let sizes =
+            offsets.map(|(_, _, committed)| Size { rows: 1, bytes: committed.metadata_bytes() });
+        let uncommitted = Size { rows: self.table.activity.uncommitted_count(group), bytes: 0 };
+        sizes.chain([uncommitted]).sum()
     }
 
     /// The bytes of metadata that the group has committed for these partitions.
@@ -143,12 +178,28 @@ impl Groups {
 }
 
 impl GroupTable {
+    fn topic_without_offsets(&self, group: &Str, topic: &Str, topic_id: TopicId) -> TopicOffsets {
+        let has_subscribers =
+            |state: &Group| !state.is_empty_and_convertible() && state.is_subscribed(topic);
+        TopicOffsets {
+            group: group.clone(),
+            topic: topic.clone(),
+            topic_id,
+            has_members: self.groups.get(group).is_some_and(has_subscribers),
+            committed_at: TimestampMs::NONE,
+            partitions: Vec::new(),
+            has_unknown_origin: false,
+        }
+    }
+
     /// Handles OffsetFetch for one group.
     pub(in crate::group) fn fetch_offsets(
         &self,
         step: &Step<'_>,
         caller: &Caller,
         request: &FetchOffsets,
+        timers: &Timers,
+        config: &GroupConfig,
     ) -> Response {
         let group = &request.group;
         let is_by_id = caller.version >= BY_ID_FROM;
@@ -156,23 +207,95 @@ impl GroupTable {
             Some(topics) => self.offsets.fetch_listed(step, is_by_id, request, topics),
             None => self.offsets.fetch_all(step, is_by_id, request),
         });
-        let (mut topics, error_code) = match fetched {
+        let (topics, error_code) = match fetched {
             Ok(topics) => (topics, ErrorCode::None),
             Err(error) => (Vec::new(), error),
         };
+        let name = &group.group_id;
+        let group_id = name.clone();
+        let mut result =
+            OffsetFetchGroupResult { group_id, topics, error_code, ..Default::default() };
         // A client asks for lag details with this tagged field, which is Purlin's own.
-        if group.unknown_tagged_fields.get(POSITION_TAG).is_some() {
-            topics
-                .iter_mut()
-                .for_each(|topic| self.offsets.add_lag_details(step, &group.group_id, topic));
+        if group.unknown_tagged_fields.get(POSITION_TAG).is_some() && error_code.is_ok() {
+            result.topics.iter_mut().for_each(|topic| self.add_lag_details(step, name, topic));
+            if group.topics.is_none() {
+                self.add_uncommitted_rows(step, name, &mut result.topics);
+                let activity = self.activity_of(step, name, timers, config);
+                result.unknown_tagged_fields.push(POSITION_TAG, activity.encode().into());
+            }
         }
-        let group_id = group.group_id.clone();
-        Response::OffsetFetch(OffsetFetchGroupResult {
-            group_id,
-            topics,
-            error_code,
-            ..Default::default()
-        })
+        Response::OffsetFetch(result)
+    }
+
+    /// Adds Purlin's tagged field with lag details to each partition with a commit. The field's
+    /// `age_ms` stays empty, because only the partition's leader knows the age of records.
+    fn add_lag_details(
+        &self,
+        step: &Step<'_>,
+        group: &Str,
+        topic: &mut OffsetFetchGroupTopicResult,
+    ) {
+        let Some(id) = step.topics.by_name(&topic.name).map(|known| known.id) else { return };
+        for row in topic.partitions.iter_mut().filter(|row| row.committed_offset >= Offset::ZERO) {
+            let partition = row.partition_index;
+            if let Some(stored) = self.offsets.store.get(group, &topic.name, partition) {
+                let key = OffsetKey { group: group.clone(), topic: topic.name.clone(), partition };
+                let mut detail = self.detail(step, &key, id, stored.offset, stored.unread());
+                let commit_age_ms = step.now.time.since(stored.commit_time).0.max(0);
+                detail.commit_age_ms = detail.wait.map(|_| commit_age_ms);
+                row.unknown_tagged_fields.push(POSITION_TAG, detail.encode().into());
+            }
+        }
+    }
+
+    /// Adds a row with lag details for each partition that the group reads without a commit.
+    fn add_uncommitted_rows(
+        &self,
+        step: &Step<'_>,
+        group: &Str,
+        results: &mut Vec<OffsetFetchGroupTopicResult>,
+    ) {
+        // The results of the commits are ordered by name.
+        let committed_count = results.len();
+        for (name, (topic_id, origins)) in self.uncommitted_partitions(step.topics, group) {
+            let found = results[..committed_count].binary_search_by(|topic| topic.name.cmp(&name));
+            let at = found.unwrap_or_else(|_| {
+                let name = name.clone();
+                results.push(OffsetFetchGroupTopicResult { name, topic_id, ..Default::default() });
+                results.len() - 1
+            });
+            let rows = &mut results[at].partitions;
+            // A client may have committed a negative offset, which stands for none.
+            rows.retain(|row| !origins.contains_key(&row.partition_index));
+            for (partition, origin) in origins {
+                let key = OffsetKey { group: group.clone(), topic: name.clone(), partition };
+                let detail = origin.map_or_else(Detail::default, |known| Detail {
+                    origin,
+                    ..self.detail(step, &key, topic_id, known.from, UnreadCount::NONE)
+                });
+                let mut row = no_offset(partition, ErrorCode::None);
+                row.unknown_tagged_fields.push(POSITION_TAG, detail.encode().into());
+                rows.push(row);
+            }
+        }
+    }
+
+    /// The lag details of a group that stands at `offset`.
+    fn detail(
+        &self,
+        step: &Step<'_>,
+        key: &OffsetKey,
+        topic_id: TopicId,
+        offset: Offset,
+        unread: UnreadCount,
+    ) -> Detail {
+        let wait = self.activity.wait(step.now, key, topic_id, offset);
+        Detail {
+            deleted_unread: unread.total(offset, step.topics.log_start(topic_id, key.partition)),
+            wait,
+            pending_producer: wait.and(self.offsets.pending.producer(key)).map(|id| id.0),
+            ..Detail::default()
+        }
     }
 
     /// Checks the caller's member id and epoch. Only members of consumer and streams groups send
@@ -192,26 +315,6 @@ impl GroupTable {
 }
 
 impl Offsets {
-    /// Adds Purlin's tagged field with lag details to each partition: how many offsets were deleted
-    /// before the group read them. The field's `age_ms` stays empty, because only the partition's
-    /// leader knows the age of records.
-    fn add_lag_details(
-        &self,
-        step: &Step<'_>,
-        group: &str,
-        topic: &mut OffsetFetchGroupTopicResult,
-    ) {
-        let Some(id) = step.topics.by_name(&topic.name).map(|known| known.id) else { return };
-        for row in topic.partitions.iter_mut().filter(|row| row.committed_offset >= Offset::ZERO) {
-            if let Some(stored) = self.store.get(group, &topic.name, row.partition_index) {
-                let start = step.topics.log_start(id, row.partition_index);
-                let deleted_unread = stored.unread().total(stored.offset, start);
-                let detail = Detail { age_ms: None, deleted_unread };
-                row.unknown_tagged_fields.push(POSITION_TAG, detail.encode().into());
-            }
-        }
-    }
-
     /// Reads the group's offsets of the `requested` partitions.
     fn fetch_listed(
         &self,

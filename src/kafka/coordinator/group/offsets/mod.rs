@@ -38,7 +38,7 @@ mod unread;
 
 pub(super) use claim::CommitClaim;
 pub use copied::{CopyMode, GroupType};
-pub use fetch::TopicOffsets;
+pub use fetch::{PartitionOffset, TopicOffsets};
 pub(crate) use recreated::DELETED_TOPIC_ERROR;
 pub use unread::UnreadCount;
 
@@ -49,8 +49,8 @@ use crate::admission::Shortage;
 use crate::machine::Topic;
 use purlin_base::protocol::messages::offset_commit::{OffsetCommitPartition, OffsetCommitRequest};
 use purlin_base::protocol::{ErrorCode, Str};
-use purlin_base::types::ProducerId;
 use purlin_base::types::mutant::Mutant;
+use purlin_base::types::{Offset, PartitionIndex, ProducerId, TopicId};
 use store::Store;
 
 /// The committed offsets of one shard (a partition of `__consumer_offsets`).
@@ -114,6 +114,33 @@ impl Offsets {
     /// Whether a group has committed offsets.
     pub(super) fn has_any(&self, group: &str) -> bool {
         self.store.of_group(group, None).next().is_some()
+    }
+
+    /// Whether a group has committed offsets in a topic.
+    pub(super) fn has_any_in(&self, group: &str, topic: &Str) -> bool {
+        let before = (topic.clone(), PartitionIndex(-1));
+        self.store.of_group(group, Some(&before)).next().is_some_and(|(name, ..)| name == topic)
+    }
+
+    /// The offset at which the group resumes in a partition of the topic with this name and id.
+    pub(super) fn committed(
+        &self,
+        group: &str,
+        (topic, id): (&str, TopicId),
+        partition: PartitionIndex,
+    ) -> Option<Offset> {
+        let stored = self.store.get(group, topic, partition)?;
+        (stored.offset >= Offset::ZERO && store::may_be_same_topic(stored.topic_id(), id))
+            .then_some(stored.offset)
+    }
+
+    /// The group's committed offsets, each with its topic's name and its partition.
+    pub(super) fn of_group<'a>(
+        &'a self,
+        group: &str,
+    ) -> impl Iterator<Item = (&'a Str, PartitionIndex, Offset)> + use<'a> {
+        let stored = self.store.of_group(group, None);
+        stored.map(|(topic, partition, stored)| (topic, partition, stored.offset))
     }
 
     /// All offsets as text, for tests.

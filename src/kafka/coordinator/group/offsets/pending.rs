@@ -46,6 +46,11 @@ impl PendingOffsets {
         !self.by_key.is_empty() && self.by_key.contains_key(&key())
     }
 
+    /// The producer of the oldest open transaction that has written this offset.
+    pub(super) fn producer(&self, key: &OffsetKey) -> Option<ProducerId> {
+        Some(self.by_key.get(key)?.first()?.producer_id)
+    }
+
     /// What open transactions have written for this offset.
     pub(super) fn values(&self, key: &OffsetKey) -> impl Iterator<Item = &OffsetValue> + use<'_> {
         self.by_key.get(key).into_iter().flatten().map(|write| &write.value)

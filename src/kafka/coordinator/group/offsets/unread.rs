@@ -22,7 +22,8 @@ pub struct UnreadCount {
 }
 
 impl UnreadCount {
-    const NONE: Self = Self { count: 0, counted_upto: Offset::ZERO, lost_at: TimestampMs::NONE };
+    pub(super) const NONE: Self =
+        Self { count: 0, counted_upto: Offset::ZERO, lost_at: TimestampMs::NONE };
 
     /// Reads the count from a committed offset's tagged field. It is zero without that field.
     pub(super) fn of(value: &OffsetValue) -> Self {

@@ -22,6 +22,7 @@ mod group;
 mod heartbeat;
 mod limits;
 mod member;
+mod roster;
 mod tasks;
 #[cfg(test)]
 mod tests;
@@ -102,8 +103,12 @@ impl<'a> StreamsGroups<'a> {
     ) -> Option<T> {
         let Group::Streams(group) = self.table.groups.get_mut(name)? else { return None };
         self.table.members_bytes -= group.bytes();
+        let records_before = step.record_count();
         let result = edit(&mut GroupEditor::new(name, group, step, self.timers));
         self.table.members_bytes += group.bytes();
+        if step.record_count() > records_before {
+            self.table.activity.note_reassignment(name);
+        }
         Some(result)
     }
 
