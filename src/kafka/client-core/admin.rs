@@ -8,6 +8,7 @@
 mod access;
 pub mod acl_review;
 pub mod assessment;
+pub mod causes;
 pub mod configs;
 mod controller;
 mod deletions;
@@ -20,6 +21,7 @@ mod nodes;
 mod operations;
 pub mod positions;
 mod replicas;
+pub mod reset;
 mod share;
 pub mod streams;
 mod transactions;

@@ -103,7 +103,8 @@ fn each_cause_is_named_a_minute_later() {
     assert!(finding["message"].as_str().unwrap().contains("node 3"), "{finding}");
 
     let group = cluster.output("group describe auditors");
-    assert!(group.contains("transaction") && group.contains("billing"), "{group}");
+    let is_cause = |line: &str| line.starts_with("behind:") && line.contains("'billing'");
+    assert!(group.lines().any(is_cause), "{group}");
 
     let events = cluster.json("cluster events --topic orders --kind config_changed --last 10m");
     let event = &events["events"][0];
