@@ -2,9 +2,7 @@
 //! broker and retries.
 
 use super::Error;
-use crate::partition::TopicPartition;
 use bytes::Bytes;
-use purlin_admin_api::lag::Detail;
 use purlin_admin_api::tags::POSITION_TAG;
 use purlin_base::protocol::messages::api_versions::ApiVersionsRequest;
 use purlin_base::protocol::messages::delete_records::{
@@ -19,9 +17,7 @@ use purlin_base::protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
 use purlin_base::protocol::messages::metadata::{MetadataRequest, MetadataRequestTopic};
-use purlin_base::protocol::messages::offset_fetch::{
-    OffsetFetchGroup, OffsetFetchGroupResult, OffsetFetchRequest,
-};
+use purlin_base::protocol::messages::offset_fetch::{OffsetFetchGroup, OffsetFetchRequest};
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex};
 
@@ -68,32 +64,14 @@ pub fn offset_fetch(groups: &[&str]) -> OffsetFetchRequest {
     OffsetFetchRequest { groups, group_id, topics: None, ..Default::default() }
 }
 
-/// As [`offset_fetch`], but also asks a Purlin coordinator for each partition's lag figures, which
-/// it returns as a `Detail`.
+/// As [`offset_fetch`], but also asks a Purlin coordinator for its details of the lag, and for the
+/// assigned partitions that have no commit.
 pub fn positions(groups: &[&str]) -> OffsetFetchRequest {
     let mut request = offset_fetch(groups);
     for group in &mut request.groups {
         group.unknown_tagged_fields.push(POSITION_TAG, Default::default());
     }
     request
-}
-
-/// A topic and partition, a group's committed offset there, and the lag figures that a Purlin
-/// coordinator adds.
-pub type CommittedPosition = (TopicPartition, Offset, Option<Detail>);
-
-/// Reads one group of the response to [`positions`]. Partitions without a commit are left out.
-pub fn committed_positions(group: &OffsetFetchGroupResult) -> Vec<CommittedPosition> {
-    let mut committed = Vec::new();
-    for topic in &group.topics {
-        for row in topic.partitions.iter().filter(|row| row.committed_offset >= Offset::ZERO) {
-            let topic_partition = (topic.name.to_string(), row.partition_index.0);
-            let detail =
-                row.unknown_tagged_fields.get(POSITION_TAG).and_then(|json| Detail::decode(json));
-            committed.push((topic_partition, row.committed_offset, detail));
-        }
-    }
-    committed
 }
 
 /// Requests these config keys of each resource, or all its keys with `None`.

@@ -1,22 +1,22 @@
-//! The web console's API for consumer groups and their lag.
+//! The web console's API for consumer groups, their lag and its causes.
 
 use super::call::{Call, to_json};
 use super::topics;
 use crate::error::Error;
-use crate::fan_out::{self, Bounds, ByPartition};
+use crate::fan_out;
 use crate::limits::console::GROUPS_PER_REQUEST;
 use crate::session::Session;
 use futures::StreamExt as _;
 use futures::future::join_all;
-use purlin_admin_api::lag::{Detail, GroupPosition};
+use purlin_admin_api::lag::GroupPosition;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{NodeId, Offset};
-use purlin_client_core::admin::positions::owners;
-use purlin_client_core::admin::{GroupListing, GroupMember, TopicPartition};
+use purlin_client_core::admin::causes;
+use purlin_client_core::admin::positions::{GroupPositions, owners};
+use purlin_client_core::admin::{GroupListing, GroupMember};
 use purlin_client_core::cluster::Snapshot;
-use purlin_client_core::requests::{
-    OFFSET_FETCH_BY_NAME_VERSION_MAX, committed_positions, positions,
-};
+use purlin_client_core::redrive::is_own_group;
+use purlin_client_core::requests::{OFFSET_FETCH_BY_NAME_VERSION_MAX, positions};
 use purlin_security::access::{Operation, Resource};
 use serde_json::{Value, json};
 use std::cmp::Reverse;
@@ -24,10 +24,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The most groups that can be sorted by lag, which reads the offsets of all of them.
 const LAG_SORT_GROUPS_MAX: usize = 2_000;
-
-/// A group's committed offset in each partition. The `Detail` has the age of the next record, and
-/// the number of offsets that were deleted unread.
-type Offsets = BTreeMap<TopicPartition, (Offset, Option<Detail>)>;
 
 /// Lists the groups that the caller may see, sorted by name: the share groups if
 /// `lists_share_groups` is set, and otherwise all others. Also returns the coordinators that did
@@ -66,7 +62,10 @@ pub(super) fn find(
 ) -> Result<GroupListing, Error> {
     groups.into_iter().find(|listed_group| listed_group.group == id).ok_or_else(|| {
         match missing.first() {
-            Some(node) => Error::Unavailable(format!("node {node} does not list its groups")),
+            Some(node) => Error::Unavailable(format!(
+                "the group's state is unknown, because node {node} does not list its groups and \
+                 may be its coordinator"
+            )),
             None => Error::NotFound("there is no such group".to_owned()),
         }
     })
@@ -83,12 +82,12 @@ pub(super) fn member_row(member: &GroupMember, partitions: usize) -> Value {
     })
 }
 
-/// The committed offsets of each group whose coordinator responds.
-async fn fetch_committed_offsets(
+/// The offsets of each group whose coordinator responds, in the topics that the caller may see.
+async fn fetch_offsets(
     call: &Call<'_>,
     session: &Session,
     groups: &[GroupListing],
-) -> BTreeMap<String, Offsets> {
+) -> BTreeMap<String, GroupPositions> {
     let mut by_node: BTreeMap<NodeId, Vec<&str>> = BTreeMap::new();
     for listed_group in groups {
         by_node.entry(listed_group.coordinator).or_default().push(&listed_group.group);
@@ -105,57 +104,73 @@ async fn fetch_committed_offsets(
             }));
         }
     }
-    let mut offsets_by_group = BTreeMap::new();
+    let mut by_group = BTreeMap::new();
     let results = join_all(calls).await.into_iter().flatten().flat_map(|response| response.groups);
-    for mut group in results.filter(|group| group.error_code.is_ok()) {
-        group.topics.retain(|topic| call.permissions.can_see_topic(&topic.name));
-        let mut offsets = Offsets::new();
-        for (topic_partition, offset, detail) in committed_positions(&group) {
-            offsets.insert(topic_partition, (offset, detail));
-        }
-        offsets_by_group.insert(group.group_id.to_string(), offsets);
+    for group in results.filter(|group| group.error_code.is_ok()) {
+        by_group.insert(group.group_id.to_string(), GroupPositions::from_response(&group));
     }
-    offsets_by_group
+    // A coordinator of an older release does not list the assigned partitions without a commit.
+    let mut descriptions = Vec::new();
+    for GroupListing { group, state, .. } in groups {
+        let lacks_assigned = by_group.get(group).is_some_and(GroupPositions::lacks_assigned);
+        if lacks_assigned && state.as_deref() != Some("Empty") {
+            descriptions.push(async move {
+                (group, fan_out::within_node_timeout(session.admin.describe_group(group)).await)
+            });
+        }
+    }
+    let descriptions = futures::stream::iter(descriptions).buffer_unordered(GROUPS_PER_REQUEST);
+    for (group, info) in descriptions.collect::<Vec<_>>().await {
+        if let Some((mut positions, info)) = by_group.remove(group).zip(info) {
+            positions.add_assigned(&info.members);
+            by_group.insert(group.clone(), positions);
+        }
+    }
+    for positions in by_group.values_mut() {
+        positions.partitions.retain(|(topic, _), _| call.permissions.can_see_topic(topic));
+    }
+    by_group
 }
 
-/// The committed offsets of some groups, and the log start and end of their partitions.
-struct Progress {
-    committed: BTreeMap<String, Offsets>,
-    bounds: ByPartition<Bounds>,
-}
+/// The positions of the groups whose coordinators responded.
+struct Progress(BTreeMap<String, GroupPositions>);
 
 impl Progress {
+    /// Reads the groups' positions in all topics, or only in `topic`.
     async fn fetch(
         call: &Call<'_>,
         session: &Session,
         snapshot: &Snapshot,
         groups: &[GroupListing],
-        extra_partitions: &[TopicPartition],
+        topic: Option<&str>,
     ) -> Self {
-        let committed = fetch_committed_offsets(call, session, groups).await;
-        let topic_partitions = committed.values().flat_map(BTreeMap::keys).chain(extra_partitions);
-        let topic_partitions =
-            topic_partitions.map(|(topic, partition)| (topic.as_str(), *partition)).collect();
-        let bounds = fan_out::bounds(&session.cluster, snapshot, topic_partitions).await;
-        Self { committed, bounds }
+        let mut by_group = fetch_offsets(call, session, groups).await;
+        let mut wanted = Vec::new();
+        for positions in by_group.values_mut() {
+            positions.partitions.retain(|(name, _), _| topic.is_none_or(|topic| name == topic));
+        }
+        for (name, number) in by_group.values().flat_map(|positions| positions.partitions.keys()) {
+            wanted.push((name.as_str(), *number));
+        }
+        let bounds = fan_out::bounds(&session.cluster, snapshot, wanted).await;
+        for positions in by_group.values_mut() {
+            for ((name, number), partition) in &mut positions.partitions {
+                let known = bounds.get(name, *number).copied().unwrap_or_default();
+                partition.range = known.start.map(Offset).zip(known.end.map(Offset));
+            }
+        }
+        Self(by_group)
     }
 
-    fn bounds(&self, (topic, number): &TopicPartition) -> Bounds {
-        self.bounds.get(topic, *number).copied().unwrap_or_default()
-    }
-
-    /// Combines the group's partitions into one position. It has the lag in offsets and in time,
-    /// and the number of offsets that were deleted unread.
+    /// Combines the group's partitions into one position, which is unknown if its coordinator did
+    /// not respond.
     fn total_position(&self, group: &str) -> GroupPosition {
-        let offsets = self.committed.get(group).into_iter().flatten();
-        GroupPosition::total(offsets.map(|(topic_partition, (at, detail))| {
-            self.bounds(topic_partition).position(*at, *detail)
-        }))
+        self.0.get(group).map(GroupPositions::total).unwrap_or_default()
     }
 
     /// One group as JSON, with its total lag. `members` is its member count, if that is known.
     fn summary(&self, group: &GroupListing, members: Option<usize>) -> Value {
-        let offsets = self.committed.get(&group.group).into_iter().flat_map(BTreeMap::keys);
+        let partitions = self.0.get(&group.group).into_iter().flat_map(|all| all.partitions.keys());
         let position = self.total_position(&group.group);
         json!({
             "id": group.group,
@@ -163,8 +178,9 @@ impl Progress {
             "state": group.state,
             "coordinator": group.coordinator,
             "members": members,
-            "topics": offsets.map(|(topic, _)| topic).collect_tree::<BTreeSet<_>>(),
+            "topics": partitions.map(|(topic, _)| topic).collect_tree::<BTreeSet<_>>(),
             "lag": position.lag,
+            "lag_at_least": position.lag_at_least,
             "age_ms": position.age_ms,
             "deleted_unread": position.deleted_unread,
         })
@@ -179,23 +195,23 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
     let snapshot = session.topics().await?;
     let (mut groups, missing) = listing(call, &session, &snapshot, false).await;
     let matches = params.search();
-    groups.retain(|listed_group| matches(&listed_group.group));
+    groups.retain(|listed| matches(&listed.group) && !is_own_group(&listed.group));
     let mut progress_of_all = None;
     if by_lag {
         if groups.len() > LAG_SORT_GROUPS_MAX {
             let limit = format!("at most {LAG_SORT_GROUPS_MAX} groups can be sorted by lag");
             return Err(Error::BadRequest(format!("{limit}; narrow them down with a search")));
         }
-        let progress = Progress::fetch(call, &session, &snapshot, &groups, &[]).await;
+        let progress = Progress::fetch(call, &session, &snapshot, &groups, None).await;
         groups.sort_by_cached_key(|listed_group| {
-            Reverse(progress.total_position(&listed_group.group).lag)
+            Reverse(progress.total_position(&listed_group.group).known_lag())
         });
         progress_of_all = Some(progress);
     }
     let page = params.page(groups)?;
     let progress = match progress_of_all {
         Some(progress) => progress,
-        None => Progress::fetch(call, &session, &snapshot, &page.items, &[]).await,
+        None => Progress::fetch(call, &session, &snapshot, &page.items, None).await,
     };
     let members =
         join_all(page.items.iter().map(|listed_group| member_count(&session, listed_group, None)))
@@ -211,17 +227,12 @@ pub(super) async fn of_topic(call: &Call<'_>, topic: &str) -> Result<String, Err
     let (session, snapshot, _) = topics::find(call, topic).await?;
     let (mut groups, missing) = listing(call, &session, &snapshot, false).await;
     let matches = params.search();
-    groups.retain(|listed_group| matches(&listed_group.group));
+    groups.retain(|listed| matches(&listed.group) && !is_own_group(&listed.group));
     if groups.len() > LAG_SORT_GROUPS_MAX {
         let limit = format!("at most {LAG_SORT_GROUPS_MAX} groups can be checked for this topic");
         return Err(Error::BadRequest(format!("{limit}; narrow them down with a search")));
     }
-    let mut committed = fetch_committed_offsets(call, &session, &groups).await;
-    committed.values_mut().for_each(|offsets| offsets.retain(|(name, _), _| name == topic));
-    let topic_partitions =
-        committed.values().flat_map(BTreeMap::keys).map(|(_, number)| (topic, *number));
-    let bounds = fan_out::bounds(&session.cluster, &snapshot, topic_partitions.collect()).await;
-    let progress = Progress { committed, bounds };
+    let progress = Progress::fetch(call, &session, &snapshot, &groups, Some(topic)).await;
     let counts: Vec<_> = groups
         .iter()
         .map(|listed_group| member_count(&session, listed_group, Some(topic)))
@@ -230,13 +241,10 @@ pub(super) async fn of_topic(call: &Call<'_>, topic: &str) -> Result<String, Err
     let mut rows: Vec<(&GroupListing, Option<usize>)> = groups.iter().zip(counts).collect();
     rows.retain(|(listed_group, members)| {
         members.is_some_and(|count| count > 0)
-            || progress
-                .committed
-                .get(&listed_group.group)
-                .is_some_and(|offsets| !offsets.is_empty())
+            || progress.0.get(&listed_group.group).is_some_and(|all| !all.partitions.is_empty())
     });
     rows.sort_by_cached_key(|(listed_group, _)| {
-        Reverse(progress.total_position(&listed_group.group).lag)
+        Reverse(progress.total_position(&listed_group.group).known_lag())
     });
     let page =
         params.page(rows)?.map(|(listed_group, members)| progress.summary(listed_group, members));
@@ -260,7 +268,7 @@ pub(super) async fn member_count(
     Some(members.iter().filter(counts).count())
 }
 
-/// Responds with one group, its members, and one page of its partitions with their lag.
+/// Responds with one group, its members, why it is behind, and one page of its partitions.
 pub(super) async fn show(call: &Call<'_>) -> Result<String, Error> {
     let params = call.params(&["id", "sort", "skip", "limit"])?;
     let id = params.text("id").ok_or_else(|| Error::BadRequest("id is required".to_owned()))?;
@@ -275,34 +283,31 @@ pub(super) async fn show(call: &Call<'_>) -> Result<String, Error> {
         member.partitions.retain(|(topic, _)| call.permissions.can_see_topic(topic));
     }
     let owners = owners(&info.members);
-    let assigned: Vec<TopicPartition> =
-        owners.keys().map(|topic_partition| (*topic_partition).clone()).collect();
     let listed = [listed];
-    let progress = Progress::fetch(call, &session, &snapshot, &listed, &assigned).await;
-    let no_offsets = Offsets::new();
-    let offsets = progress.committed.get(id).unwrap_or(&no_offsets);
-    let topic_partitions: BTreeSet<&TopicPartition> =
-        offsets.keys().chain(&assigned).collect_tree();
-    let mut topic_partitions: Vec<&TopicPartition> = topic_partitions.into_iter().collect();
-    let position = |topic_partition: &TopicPartition| {
-        let known = offsets
-            .get(topic_partition)
-            .map(|(at, detail)| progress.bounds(topic_partition).position(*at, *detail));
-        known.unwrap_or_default()
+    let progress = Progress::fetch(call, &session, &snapshot, &listed, None).await;
+    let Some(positions) = progress.0.get(id) else {
+        let node = info.coordinator;
+        let message =
+            format!("the group's offsets are unknown, because node {node} did not send them");
+        return Err(Error::Unavailable(message));
     };
+    let holds = session.admin.holds().within(&call.permissions);
+    let explanation = causes::explain(&session.admin, holds, &info, positions).await;
+    let mut partitions = Vec::from_iter(&positions.partitions);
     if by_lag {
-        topic_partitions
-            .sort_by_cached_key(|topic_partition| Reverse(position(topic_partition).lag));
+        partitions.sort_by_cached_key(|(_, known)| Reverse(known.position().known_lag()));
     }
-    let partitions = params.page(topic_partitions)?.map(|topic_partition| {
+    let partitions = params.page(partitions)?.map(|(topic_partition, known)| {
+        let position = known.position();
         json!({
             "topic": topic_partition.0,
             "partition": topic_partition.1,
-            "committed": offsets.get(topic_partition).map(|(at, _)| at.0),
-            "end_offset": progress.bounds(topic_partition).end,
-            "lag": position(topic_partition).lag,
-            "age_ms": position(topic_partition).age_ms,
-            "deleted_unread": position(topic_partition).deleted_unread,
+            "committed": known.committed.map(|offset| offset.0),
+            "end_offset": known.range.map(|(_, end)| end.0),
+            "lag": position.lag,
+            "lag_at_least": position.lag_at_least,
+            "age_ms": position.age_ms,
+            "deleted_unread": position.deleted_unread,
             "member": owners.get(topic_partition).map(|member| &member.id),
         })
     });
@@ -319,5 +324,7 @@ pub(super) async fn show(call: &Call<'_>) -> Result<String, Error> {
         "assignor": Some(&info.assignor).filter(|name| !name.is_empty()),
         "members": members.collect::<Vec<_>>(),
         "partitions": partitions,
+        "causes": explanation.causes,
+        "notes": explanation.notes,
     }))
 }

@@ -1,14 +1,16 @@
-//! The positions of consumer groups, and the rules for resetting them. A *position* is a group's
-//! progress in a partition, such as its lag. The CLI, the web console and the HTTP port share this
-//! code.
+//! The positions of consumer groups. A *position* is a group's progress in a partition, such as its
+//! lag. The CLI, the web console and the HTTP port share this code.
+//!
+//! A group has a position wherever it has a commit, and wherever a member reads without one.
 
 use super::{Admin, GroupMember, TopicPartition};
-use crate::Error;
-use crate::cluster::Snapshot;
 use crate::coordinator::Coordinator;
 use crate::group::offsets;
+use crate::{Error, requests};
 use futures::lock::Mutex;
-use purlin_admin_api::lag::GroupPosition;
+use purlin_admin_api::lag::{Activity, Detail, GroupPosition};
+use purlin_admin_api::tags::POSITION_TAG;
+use purlin_base::protocol::messages::offset_fetch::OffsetFetchGroupResult;
 use purlin_base::types::Offset;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,15 +22,73 @@ const LEADERS_WAIT_MAX: Duration = Duration::from_secs(3);
 /// The start and end of each partition of a topic.
 type Ranges = BTreeMap<i32, (Offset, Offset)>;
 
-/// A group's committed offset and position in one partition.
-#[derive(Debug, Clone, Copy)]
+/// What is known of a group in one partition.
+#[derive(Debug, Clone, Copy, Default)]
 pub struct PartitionPosition {
-    pub committed: Offset,
+    pub committed: Option<Offset>,
     /// The partition's start and end.
     pub range: Option<(Offset, Offset)>,
+    /// The figures that a Purlin coordinator adds.
+    pub detail: Option<Detail>,
+}
+
+impl PartitionPosition {
     /// The group's lag, the age of its next record, and the number of offsets that were deleted
     /// before it had committed them.
-    pub position: GroupPosition,
+    pub fn position(&self) -> GroupPosition {
+        match self.committed {
+            Some(committed) => GroupPosition::new(committed, self.range, self.detail),
+            None => GroupPosition::uncommitted(self.range, self.detail),
+        }
+    }
+}
+
+/// A group's positions in all partitions that it reads.
+#[derive(Debug, Clone, Default)]
+pub struct GroupPositions {
+    pub partitions: BTreeMap<TopicPartition, PartitionPosition>,
+    /// What the coordinator has seen of the members. Kafka and older releases do not tell.
+    pub activity: Option<Activity>,
+}
+
+impl GroupPositions {
+    /// Reads one group of the response to [`requests::positions`]. The ranges are left unknown.
+    pub fn from_response(group: &OffsetFetchGroupResult) -> Self {
+        let mut partitions = BTreeMap::new();
+        for topic in &group.topics {
+            for row in &topic.partitions {
+                let committed = Some(row.committed_offset).filter(|offset| *offset >= Offset::ZERO);
+                let tagged = row.unknown_tagged_fields.get(POSITION_TAG);
+                let detail = tagged.and_then(|json| Detail::decode(json));
+                if committed.is_some() || detail.is_some() {
+                    let position = PartitionPosition { committed, range: None, detail };
+                    partitions.insert((topic.name.to_string(), row.partition_index.0), position);
+                }
+            }
+        }
+        let tagged = group.unknown_tagged_fields.get(POSITION_TAG);
+        Self { partitions, activity: tagged.and_then(|json| Activity::decode(json)) }
+    }
+
+    /// Whether the coordinator has left out the assigned partitions that have no commit, so that
+    /// the caller has to [add them](Self::add_assigned).
+    pub fn lacks_assigned(&self) -> bool {
+        self.activity.is_none()
+    }
+
+    /// Adds the members' partitions that have no commit, unless the coordinator has listed them.
+    pub fn add_assigned(&mut self, members: &[GroupMember]) {
+        if self.lacks_assigned() {
+            for topic_partition in members.iter().flat_map(|member| &member.partitions) {
+                self.partitions.entry(topic_partition.clone()).or_default();
+            }
+        }
+    }
+
+    /// The position over all partitions.
+    pub fn total(&self) -> GroupPosition {
+        GroupPosition::total(self.partitions.values().map(PartitionPosition::position))
+    }
 }
 
 /// Finds the positions of groups, and asks for the start and end of each topic only once.
@@ -55,17 +115,26 @@ impl<'a> PositionReader<'a> {
         topics.get(topic)?.get(partition).copied()
     }
 
-    /// The group's position in each partition in which it has committed.
+    /// The group's positions. A caller that knows the group's `members` can save a request.
     pub async fn of(
         &self,
         group: &str,
-    ) -> Result<BTreeMap<TopicPartition, PartitionPosition>, Error> {
+        members: Option<&[GroupMember]>,
+    ) -> Result<GroupPositions, Error> {
         let coordinator = Coordinator::new(self.admin.cluster.clone(), group);
-        let mut positions = BTreeMap::new();
-        for (topic_partition, committed, detail) in offsets::fetch_details(&coordinator).await? {
-            let range = self.range(&topic_partition).await;
-            let position = GroupPosition::new(committed, range, detail);
-            positions.insert(topic_partition, PartitionPosition { committed, range, position });
+        let mut positions =
+            GroupPositions::from_response(&offsets::fetch_details(&coordinator).await?);
+        match members {
+            Some(members) => positions.add_assigned(members),
+            None if positions.lacks_assigned() => {
+                let info = Box::pin(self.admin.describe_group(group)).await;
+                let members = requests::default_if_no_group(info.map(|info| info.members))?;
+                positions.add_assigned(&members);
+            }
+            None => {}
+        }
+        for (topic_partition, position) in &mut positions.partitions {
+            position.range = self.range(topic_partition).await;
         }
         Ok(positions)
     }
@@ -78,24 +147,4 @@ pub fn owners(members: &[GroupMember]) -> BTreeMap<&TopicPartition, &GroupMember
         owners.extend(member.partitions.iter().map(|partition| (partition, member)));
     }
     owners
-}
-
-/// The partitions that a reset moves by default, by topic: those of `committed` that still exist.
-/// A group's offsets outlive their topic for a while.
-pub fn partitions_to_reset<'a>(
-    existing: &Snapshot,
-    committed: impl Iterator<Item = &'a TopicPartition>,
-) -> BTreeMap<String, Vec<i32>> {
-    let mut chosen: BTreeMap<String, Vec<i32>> = BTreeMap::new();
-    for (topic, partition) in committed {
-        if existing.topics.get(topic).is_some_and(|info| info.partition(*partition).is_some()) {
-            chosen.entry(topic.clone()).or_default().push(*partition);
-        }
-    }
-    chosen
-}
-
-/// The offset `count` past `committed`, but within the log's start and end.
-pub fn skip_ahead(committed: Offset, count: i64, (start, end): (Offset, Offset)) -> Offset {
-    Offset(committed.0.saturating_add(count).max(start.0).min(end.0))
 }

@@ -5,7 +5,9 @@ use crate::{Error, requests};
 use purlin_base::protocol::messages::offset_commit::{
     OffsetCommitPartition, OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic,
 };
-use purlin_base::protocol::messages::offset_fetch::{OffsetFetchGroupTopic, OffsetFetchResponse};
+use purlin_base::protocol::messages::offset_fetch::{
+    OffsetFetchGroupResult, OffsetFetchGroupTopic, OffsetFetchResponse,
+};
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, TopicId};
 use std::ops::RangeInclusive;
@@ -122,13 +124,13 @@ pub(crate) async fn fetch_optionally_stable(
 /// as how many records were deleted unread.
 pub(crate) async fn fetch_details(
     coordinator: &Coordinator,
-) -> Result<Vec<requests::CommittedPosition>, Error> {
+) -> Result<OffsetFetchGroupResult, Error> {
     let request = requests::positions(&[&coordinator.group]);
     let what = "reading the offsets";
     let response =
         coordinator.call(what, &request, FETCH_BY_NAME_VERSIONS, fetch_error_code).await?;
     coordinator.check(what, fetch_error_code(&response))?;
-    Ok(response.groups.iter().flat_map(requests::committed_positions).collect())
+    Ok(response.groups.into_iter().next().unwrap_or_default())
 }
 
 /// The group's own error, or that of a partition whose offset is pending in an open transaction.

@@ -1,18 +1,19 @@
-//! `purlin group describe`: shows a group's offsets, lag and members.
+//! `purlin group describe`: shows a group's offsets, lag and members, and says why it is behind.
 
 use super::{group_failure, position_columns, share_position};
 use purlin_admin_api::lag::GroupPosition;
-use purlin_base::ordered::CollectTree as _;
 use purlin_client_core::Admin;
-use purlin_client_core::admin::positions::{PositionReader, owners};
+use purlin_client_core::admin::causes::{self, Explanation};
+use purlin_client_core::admin::positions::{GroupPositions, PositionReader, owners};
 use purlin_client_core::admin::streams::{self, MemberTasks, STREAMS};
 use purlin_client_core::admin::{GroupInfo, GroupMember, SHARE, TopicPartition};
+use purlin_client_core::redrive::Waiting;
 use purlin_terminal::connect::ClusterArgs;
 use purlin_terminal::failure::Failure;
 use purlin_terminal::output::{printable, table};
 use purlin_terminal::text::counted;
 use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// Flags of `group describe`.
 #[derive(Debug, clap::Args)]
@@ -35,10 +36,15 @@ struct Description {
     state: String,
     assignor: Option<String>,
     coordinator: i32,
-    /// The group's lag and related figures, over all partitions in which it has a committed offset
-    /// or a known lag.
+    /// The group's lag and related figures, over all partitions that it reads.
     #[serde(flatten)]
     total: GroupPosition,
+    /// Why the group is behind. It is empty for a share group.
+    #[serde(flatten)]
+    explanation: Explanation,
+    /// How many dead letters wait for a redrive. Only a share group has these fields.
+    #[serde(flatten)]
+    dead_letters: Option<Waiting>,
     partitions: Vec<PartitionRow>,
     members: Vec<MemberRow>,
     /// The configs that are set on the group. Only a share group lists them.
@@ -112,34 +118,24 @@ pub(super) async fn run(args: DescribeArgs) -> Result<(), Failure> {
 
 /// Builds a row for each partition that a consumer group has committed in, or has assigned to a
 /// member.
-async fn committed_rows(
-    positions: &PositionReader<'_>,
-    info: &GroupInfo,
-) -> Result<Vec<PartitionRow>, Failure> {
-    let committed = positions.of(&info.group).await?;
+fn consumer_rows(positions: &GroupPositions, info: &GroupInfo) -> Vec<PartitionRow> {
     let owners = owners(&info.members);
-    let all: BTreeSet<&TopicPartition> =
-        committed.keys().chain(owners.keys().copied()).collect_tree();
-    let mut partitions = Vec::new();
-    for topic_partition in all {
-        let (topic, partition) = topic_partition;
-        let range = positions.range(topic_partition).await;
-        let commit = committed.get(topic_partition);
+    let rows = positions.partitions.iter().map(|(topic_partition, known)| {
         let owner = owners.get(topic_partition);
-        partitions.push(PartitionRow {
-            topic: topic.clone(),
-            partition: *partition,
-            committed: commit.map(|commit| commit.committed.0),
-            log_start_offset: range.map(|(start, _)| start.0),
-            log_end_offset: range.map(|(_, end)| end.0),
-            position: commit.map(|commit| commit.position).unwrap_or_default(),
+        PartitionRow {
+            topic: topic_partition.0.clone(),
+            partition: topic_partition.1,
+            committed: known.committed.map(|offset| offset.0),
+            log_start_offset: known.range.map(|(start, _)| start.0),
+            log_end_offset: known.range.map(|(_, end)| end.0),
+            position: known.position(),
             client: owner.map(|owner| owner.client_id.clone()),
             host: owner.map(|owner| owner.host.clone()),
             member: owner.map(|owner| owner.id.clone()),
             shared: None,
-        });
-    }
-    Ok(partitions)
+        }
+    });
+    rows.collect()
 }
 
 async fn share_rows(
@@ -179,19 +175,25 @@ async fn describe(
     positions: &PositionReader<'_>,
     info: GroupInfo,
 ) -> Result<Description, Failure> {
-    let (partitions, configs) = if info.kind == SHARE {
+    let mut configs = None;
+    let mut dead_letters = None;
+    let mut explanation = Explanation::default();
+    let (partitions, total) = if info.kind == SHARE {
         // Reading configs needs its own permission, so a failure only leaves them out.
-        let configs = admin.describe_group_configs(&info.group).await.ok().map(|all| {
+        configs = admin.describe_group_configs(&info.group).await.ok().map(|all| {
             let set = all.into_iter().filter(|entry| entry.source == "group");
             set.map(|entry| ConfigRow { key: entry.name, value: entry.value }).collect()
         });
-        (share_rows(admin, positions, &info).await?, configs)
+        dead_letters = Some(admin.share_state().dead_letters(&info.group).await);
+        let rows = share_rows(admin, positions, &info).await?;
+        let known = rows.iter().map(|row| row.position).filter(|position| position.lag.is_some());
+        let total = GroupPosition::total(known);
+        (rows, total)
     } else {
-        (committed_rows(positions, &info).await?, None)
+        let positions = positions.of(&info.group, Some(info.members.as_slice())).await?;
+        explanation = causes::explain(admin, admin.holds(), &info, &positions).await;
+        (consumer_rows(&positions, &info), positions.total())
     };
-    let has_position = |row: &&PartitionRow| row.committed.or(row.position.lag).is_some();
-    let total =
-        GroupPosition::total(partitions.iter().filter(has_position).map(|row| row.position));
     if let Some(not_ready_reason) = streams::not_ready_reason(admin, &info).await {
         purlin_terminal::failure::warn(&not_ready_reason);
     }
@@ -212,6 +214,8 @@ async fn describe(
         assignor: (!info.assignor.is_empty()).then_some(info.assignor),
         coordinator: info.coordinator.0,
         total,
+        explanation,
+        dead_letters,
         partitions,
         members: info.members.into_iter().map(member).collect(),
         configs,
@@ -229,10 +233,13 @@ fn format_by_topic(partitions: &[TopicPartition]) -> Vec<String> {
 
 /// Formats a group. With `members`, the table lists its members instead of its partitions.
 fn as_text(description: &Description, members: bool) -> Result<String, Failure> {
-    let GroupPosition { lag, deleted_unread, .. } = description.total;
-    let has_commits = description.partitions.iter().any(|row| row.committed.is_some());
-    let lag =
-        lag.map(|lag| format!(", lag {lag}")).or(has_commits.then(|| ", lag unknown".to_owned()));
+    let GroupPosition { lag, lag_at_least, deleted_unread, .. } = description.total;
+    let has_partitions = description.kind != SHARE && !description.partitions.is_empty();
+    let lag = match (lag, lag_at_least) {
+        (Some(lag), _) => Some(format!(", lag {lag}")),
+        (None, Some(lag)) => Some(format!(", lag at least {lag}")),
+        (None, None) => has_partitions.then(|| ", lag unknown".to_owned()),
+    };
     let deleted =
         deleted_unread.filter(|count| *count > 0).map(|count| format!(", {count} deleted unread"));
     let lag: String = lag.into_iter().chain(deleted).collect();
@@ -244,6 +251,9 @@ fn as_text(description: &Description, members: bool) -> Result<String, Failure> 
         counted(description.members.len(), "member"),
         description.coordinator,
     );
+    if let Some(summary) = description.dead_letters.as_ref().and_then(Waiting::summary) {
+        text.push_str(&format!("{summary}\n"));
+    }
     if members {
         if !description.members.is_empty() {
             let mut columns = match description.kind {
@@ -276,5 +286,21 @@ fn as_text(description: &Description, members: bool) -> Result<String, Failure> 
         }
         text.push_str(&format!("\n{}", table(&columns, &description.partitions)?));
     }
-    Ok(text)
+    Ok(text + &explanation_text(&description.explanation))
+}
+
+/// Formats the causes and notes. They follow the table, where a long one cannot push them off the
+/// screen.
+fn explanation_text(explanation: &Explanation) -> String {
+    let mut text = String::new();
+    for cause in &explanation.causes {
+        text.push_str(&format!("\nbehind: {}\n  {}\n", cause.message, cause.advice));
+        if let Some(command) = &cause.command {
+            text.push_str(&format!("  {command}\n"));
+        }
+    }
+    for note in &explanation.notes {
+        text.push_str(&format!("\nnote: {note}\n"));
+    }
+    text
 }

@@ -17,6 +17,7 @@ use purlin_base::protocol::ErrorCode;
 use purlin_base::types::text::shell_word;
 use purlin_client_core::admin::positions::PositionReader;
 use purlin_client_core::admin::{GroupListing, SHARE, TopicPartition};
+use purlin_client_core::redrive::{Waiting, is_own_group};
 use purlin_client_core::{Admin, Error};
 use purlin_records::spelling::did_you_mean;
 use purlin_terminal::connect::{ClusterArgs, block_on};
@@ -31,8 +32,8 @@ const CONCURRENT_REQUESTS: usize = 16;
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum GroupCommand {
     /// List groups
-    List(ClusterArgs),
-    /// Show the offsets, lag and members of groups
+    List(ListArgs),
+    /// Show the offsets, lag and members of groups, and why they are behind
     Describe(describe::DescribeArgs),
     /// Change the configs of a group, also before it exists
     Alter(alter::AlterArgs),
@@ -45,6 +46,16 @@ pub(super) enum GroupCommand {
         purlin group delete billing\n  \
         purlin group delete billing --topic returns  # only the offsets in this topic")]
     Delete(DeleteArgs),
+}
+
+/// Flags of `group list`.
+#[derive(Debug, clap::Args)]
+pub(super) struct ListArgs {
+    /// Include the groups in which redrives keep their progress
+    #[arg(long)]
+    internal: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
 }
 
 /// Flags of `group delete`.
@@ -93,18 +104,27 @@ struct GroupRow {
     coordinator: i32,
     /// The number of partitions in which the group has offsets.
     partitions: Option<usize>,
-    /// The totals over those partitions.
+    /// The totals over all partitions that the group reads.
     #[serde(flatten)]
     position: GroupPosition,
+    /// How many dead letters wait for a redrive. Only a share group has these fields.
+    #[serde(flatten)]
+    dead_letters: Option<Waiting>,
 }
 
-/// The table columns for these positions: `lag` always, and `age` and `deleted_unread` only if a
-/// row has something to show there.
-fn position_columns(rows: impl Iterator<Item = GroupPosition> + Clone) -> Vec<&'static str> {
-    let is_behind = |row: GroupPosition| row.lag > Some(0) && row.age_ms.is_some();
-    let age = rows.clone().any(is_behind).then_some("age");
-    let deleted = rows.map(|row| row.deleted_unread).max().flatten() > Some(0);
-    [Some("lag"), age, deleted.then_some("deleted_unread")].into_iter().flatten().collect()
+/// The table columns for these positions: `lag` always, and the others only if a row has something
+/// to show there.
+fn position_columns(rows: impl Iterator<Item = GroupPosition>) -> Vec<&'static str> {
+    let rows = Vec::from_iter(rows);
+    let column =
+        |name, is_shown: fn(&GroupPosition) -> bool| rows.iter().any(is_shown).then_some(name);
+    let columns = [
+        Some("lag"),
+        column("lag_at_least", |row| row.lag_at_least.is_some()),
+        column("age", |row| row.known_lag() > Some(0) && row.age_ms.is_some()),
+        column("deleted_unread", |row| row.deleted_unread > Some(0)),
+    ];
+    columns.into_iter().flatten().collect()
 }
 
 /// The position of a share group, which has a lag but no age or count of deleted unread records.
@@ -112,25 +132,30 @@ fn share_position(lag: Option<i64>) -> GroupPosition {
     GroupPosition { lag, ..GroupPosition::default() }
 }
 
-async fn list(args: ClusterArgs) -> Result<(), Failure> {
-    let admin = args.admin().await?;
+async fn list(args: ListArgs) -> Result<(), Failure> {
+    let admin = args.cluster.admin().await?;
     // This is an error if a partition of the groups' internal topic has no leader. It is returned
     // only after the other groups have been printed.
     let completeness = CoordinatedKind::Groups.ensure_complete(&admin).await;
-    let groups = admin.list_groups().await?;
+    let mut groups = admin.list_groups().await?;
+    groups.retain(|listed| args.internal || !is_own_group(&listed.group));
     let positions = PositionReader::new(&admin);
     let row = async |group: GroupListing| {
+        let mut dead_letters = None;
         // A group may be deleted after it was listed, so errors leave its columns empty.
         let (partitions, position) = if group.kind.as_deref() == Some(SHARE) {
+            dead_letters = Some(admin.share_state().dead_letters(&group.group).await);
             let shared = admin.share_offsets(&group.group).await.ok();
             let lags = shared.iter().flatten().filter_map(|(_, entry)| entry.lag);
             let lag = lags.reduce(|sum, lag| sum + lag);
             (shared.map(|all| all.len()), share_position(lag))
         } else {
-            let committed = positions.of(&group.group).await.ok();
-            let total =
-                GroupPosition::total(committed.iter().flatten().map(|(_, entry)| entry.position));
-            (committed.map(|all| all.len()), total)
+            let members = (group.state.as_deref() == Some("Empty")).then_some(&[][..]);
+            let known = positions.of(&group.group, members).await.ok();
+            let commits = known.as_ref().map(|known| {
+                known.partitions.values().filter(|partition| partition.committed.is_some()).count()
+            });
+            (commits, known.map(|known| known.total()).unwrap_or_default())
         };
         GroupRow {
             group: group.group,
@@ -140,13 +165,27 @@ async fn list(args: ClusterArgs) -> Result<(), Failure> {
             coordinator: group.coordinator.0,
             partitions,
             position,
+            dead_letters,
         }
     };
     let rows = futures::stream::iter(groups).map(&row).buffered(CONCURRENT_REQUESTS);
     let rows: Vec<GroupRow> = rows.collect().await;
     let mut columns = vec!["group", "type", "state", "coordinator", "partitions"];
     columns.extend(position_columns(rows.iter().map(|row| row.position)));
-    args.output.rows(&columns, &rows)?;
+    for row in &rows {
+        let letters = row.dead_letters.as_ref().filter(|letters| letters.topic.is_some());
+        let Some(letters) = letters else { continue };
+        if !columns.contains(&"dead_letters_to_redrive") {
+            columns.push("dead_letters_to_redrive");
+        }
+        if let (None, Some(summary)) = (letters.count, letters.summary()) {
+            purlin_terminal::failure::warn(&format!(
+                "group '{}': {summary}",
+                printable(&row.group)
+            ));
+        }
+    }
+    args.cluster.output.rows(&columns, &rows)?;
     completeness
 }
 

@@ -2,18 +2,18 @@
 
 use super::{change_error_converter, group_failure, has_members_failure};
 use crate::selection::{self, Selection};
-use purlin_admin_api::lag::lag;
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::Offset;
 use purlin_base::types::text::shell_word;
-use purlin_client_core::admin::positions::{PositionReader, partitions_to_reset, skip_ahead};
+use purlin_client_core::admin::reset::{self, Current, Plan, Target};
 use purlin_client_core::admin::{SHARE, TopicPartition};
 use purlin_client_core::{Admin, StartAt, requests};
 use purlin_records::time::start_at;
 use purlin_terminal::connect::ClusterArgs;
-use purlin_terminal::failure::Failure;
+use purlin_terminal::failure::{Failure, warn};
+use purlin_terminal::progress::note;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -29,11 +29,12 @@ pub(crate) struct SeekArgs {
     #[arg(value_name = "GROUP")]
     group: String,
     /// New position: earliest, latest, an offset, +N to skip N past the committed offset, -N for
-    /// the last N records, or @TIMESTAMP (milliseconds, a date, or a span before now such as @-1h)
+    /// the last N records, or @TIMESTAMP (milliseconds, a date in UTC unless it names an offset, or a
+    /// span before now such as @-1h)
     #[arg(long, value_name = "WHERE", allow_hyphen_values = true)]
     to: String,
     /// Only in this topic, or in some partitions of it; may be repeated
-    /// [default: all that the group has committed]
+    /// [default: the topics in which the group has committed]
     #[arg(short = 't', long = "topic", value_name = "TOPIC[:N,…]")]
     topics: Vec<String>,
     /// The group is a share group; needed only if it does not exist yet
@@ -61,8 +62,12 @@ struct SeekRow {
 }
 
 pub(super) async fn run(args: SeekArgs) -> Result<(), Failure> {
-    let start = start_at(&args.to, SystemClock.now())
-        .map_err(|why| Failure::Usage(format!("--to: {why}")))?;
+    let now = SystemClock.now();
+    let target = match start_at(&args.to, now) {
+        Ok(StartAt::Offset(count)) if args.to.trim().starts_with('+') => Target::Skip(count.0),
+        Ok(start) => Target::At(start),
+        Err(why) => return Err(Failure::Usage(format!("--to: {why}"))),
+    };
     let topics = Selection::parse_all(&args.topics)?;
     let admin = args.cluster.admin_to_change().await?;
     let group = args.group.as_str();
@@ -85,7 +90,10 @@ pub(super) async fn run(args: SeekArgs) -> Result<(), Failure> {
         Err(error) => return Err(group_failure(&admin, group, error, Failure::from).await),
     };
     let committed = positions(&admin, group, is_share).await?;
-    let selected_partitions = selected_partitions(&admin, &topics, committed.keys()).await?;
+    let selected_partitions = match topics.is_empty() {
+        true => target.default_partitions(&admin.all_topics().await?, committed.keys()),
+        false => selection::resolve(&admin, &topics).await?,
+    };
     if selected_partitions.is_empty() {
         return Err(Failure::new(
             format!("group '{group}' has committed nothing yet"),
@@ -96,18 +104,22 @@ pub(super) async fn run(args: SeekArgs) -> Result<(), Failure> {
             ),
         ));
     }
-    let mut offsets: BTreeMap<TopicPartition, Offset> = BTreeMap::new();
-    for (topic, partitions) in &selected_partitions {
-        if let StartAt::Offset(count) = start
-            && args.to.trim().starts_with('+')
-        {
-            offsets.extend(advanced_offsets(&admin, &committed, topic, partitions, count.0).await?);
-            continue;
-        }
-        let resolved = admin.find_offsets(topic, partitions, start).await?;
-        offsets.extend(resolved.into_iter().map(|(number, to)| ((topic.clone(), number), to)));
-    }
+    let current: Current = committed
+        .into_iter()
+        .filter_map(|(topic_partition, offset)| Some((topic_partition, offset?)))
+        .collect_tree();
+    let plan = Plan::new(&admin, &current, &selected_partitions, target).await;
+    let plan = plan.map_err(plan_failure)?;
     crate::confirm::show_risk(purlin_admin_api::risks::RESET_OFFSETS);
+    if let Target::At(StartAt::Timestamp(time)) = target
+        && let Ok(time) = jiff::Timestamp::from_millisecond(time.0)
+    {
+        note(&format!("the time is {}", time.strftime("%Y-%m-%d %H:%M:%S%.f UTC")));
+    }
+    if let Some(warning) = target.warning(now) {
+        warn(&warning);
+    }
+    let offsets = plan.offsets();
     let result = match (args.dry_run, is_share) {
         (true, _) => Ok(()),
         (false, true) => admin.seek_share_group(group, &offsets).await,
@@ -116,21 +128,32 @@ pub(super) async fn run(args: SeekArgs) -> Result<(), Failure> {
     if let Err(error) = result {
         return Err(group_failure(&admin, group, error, change_error_converter(group)).await);
     }
-    let positions = PositionReader::new(&admin);
-    let mut rows = Vec::new();
-    for (topic_partition, to) in offsets {
-        let range = positions.range(&topic_partition).await;
-        let from = committed.get(&topic_partition).copied().flatten();
-        rows.push(SeekRow {
-            from: from.map(|from| from.0),
-            to: to.0,
-            lag: range.map(|(start, end)| lag(to, start, end)),
-            topic: topic_partition.0,
-            partition: topic_partition.1,
-            moved: !args.dry_run && from != Some(to),
-        });
+    let rows = Vec::from_iter(plan.moves.iter().map(|one| SeekRow {
+        topic: one.topic.clone(),
+        partition: one.partition,
+        from: one.from.map(|from| from.0),
+        to: one.to.0,
+        lag: one.lag(),
+        moved: !args.dry_run && one.from != Some(one.to),
+    }));
+    args.cluster.output.rows(&["topic", "partition", "from", "to", "lag", "moved"], &rows)?;
+    // A share group has finished some records past its offset, so the counts would be wrong.
+    if !is_share {
+        let prefix = if args.dry_run { "without --dry-run, " } else { "" };
+        note(&format!("{prefix}{}", plan.summary()));
     }
-    args.cluster.output.rows(&["topic", "partition", "from", "to", "lag", "moved"], &rows)
+    Ok(())
+}
+
+fn plan_failure(error: reset::Error) -> Failure {
+    let advice = match error {
+        reset::Error::NoCommit(_) => {
+            "an absolute offset, or --topic TOPIC:N for the partitions that have one"
+        }
+        reset::Error::NoLeader(_) => "purlin cluster health",
+        reset::Error::Client(error) => return error.into(),
+    };
+    Failure::new(error.to_string(), advice)
 }
 
 /// A consumer group's committed offsets, or a share group's start offsets. The value is `None` if
@@ -150,42 +173,4 @@ async fn positions(admin: &Admin, group: &str, is_share: bool) -> Result<Positio
         .into_iter()
         .map(|(topic_partition, entry)| (topic_partition, entry.start))
         .collect_tree())
-}
-
-/// The offsets `count` past the committed ones, but within the log.
-async fn advanced_offsets(
-    admin: &Admin,
-    committed: &Positions,
-    topic: &str,
-    partitions: &[i32],
-    count: i64,
-) -> Result<Vec<(TopicPartition, Offset)>, Failure> {
-    let ranges = admin.offsets(topic).await?;
-    let skip = |partition: &i32| {
-        let topic_partition = (topic.to_owned(), *partition);
-        let from = committed.get(&topic_partition).copied().flatten().ok_or_else(|| {
-            Failure::new(
-                format!("+{count} needs a committed offset, and {topic}:{partition} has none"),
-                "an absolute offset, or --topic TOPIC:N for the partitions that have one",
-            )
-        })?;
-        let range = ranges.get(partition).ok_or_else(|| {
-            Failure::new(format!("{topic}:{partition} has no leader"), "purlin cluster health")
-        })?;
-        Ok((topic_partition, skip_ahead(from, count, *range)))
-    };
-    partitions.iter().map(skip).collect()
-}
-
-/// The partitions to change, by topic: those named, or else those in which the group has offsets.
-async fn selected_partitions(
-    admin: &Admin,
-    topics: &[Selection],
-    committed: impl Iterator<Item = &TopicPartition>,
-) -> Result<BTreeMap<String, Vec<i32>>, Failure> {
-    if !topics.is_empty() {
-        return selection::resolve(admin, topics).await;
-    }
-    let existing = admin.all_topics().await?;
-    Ok(partitions_to_reset(&existing, committed))
 }

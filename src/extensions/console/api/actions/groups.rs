@@ -60,7 +60,7 @@ pub(super) async fn redrive(call: &Call<'_>, body: &Value) -> Result<Value, Erro
     Ok(json!({
         "partitions": Vec::from_iter(report.rows.values()),
         "foreign": report.foreign.values().sum::<usize>(),
-        "refusal": report.refusal.map(|error| error.to_string()),
+        "refusal": report.refusal.map(|error| crate::error::describe(&error)),
         "has_more": report.rest.is_some(),
         "rest": report.rest.map(|(partition, at)| json!({ "partition": partition, "offset": at.0 })),
     }))

@@ -1,5 +1,6 @@
 //! Resets a group's offsets from the web console, in two requests. `preview` turns a target, such
-//! as a time, into offsets. `reset` then commits exactly the offsets that the browser sends back.
+//! as a time, into offsets. `reset` then commits exactly the offsets that the browser sends back,
+//! provided that the group still stands where the preview found it.
 
 use super::audit::{audited, failure};
 use crate::api::call::Call;
@@ -8,39 +9,44 @@ use crate::error::Error;
 use crate::fan_out;
 use crate::fields::Fields;
 use crate::session::Session;
+use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::ordered::Tree as _;
 use purlin_base::types::{Offset, TimestampMs};
 use purlin_client_core::StartAt;
 use purlin_client_core::admin::TopicPartition;
-use purlin_client_core::admin::positions::{partitions_to_reset, skip_ahead};
+use purlin_client_core::admin::reset::{self, Current, Plan, Target};
 use purlin_client_core::requests::default_if_no_group;
 use purlin_security::access::{Operation, Resource};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// Where the user wants the group's offsets to move.
-#[derive(Clone, Copy)]
-enum Target {
-    /// The start or end of the log, an offset, or a time.
-    At(StartAt),
-    /// Skips this many offsets past the committed one, but stays within the log.
-    Skip(i64),
+fn parse_target(fields: Fields<'_>) -> Result<Target, Error> {
+    Ok(match (fields.required("to")?, fields.position("at")?) {
+        ("earliest", None) => Target::At(StartAt::Earliest),
+        ("latest", None) => Target::At(StartAt::Latest),
+        ("offset", Some(at)) => Target::At(StartAt::Offset(Offset(at))),
+        ("time", Some(at)) => Target::At(StartAt::Timestamp(TimestampMs(at))),
+        ("skip", Some(count)) => Target::Skip(count),
+        _ => {
+            let forms = "to must be earliest or latest; or offset, time or skip, with at";
+            return Err(Error::BadRequest(forms.to_owned()));
+        }
+    })
 }
 
-impl Target {
-    fn parse(fields: Fields<'_>) -> Result<Self, Error> {
-        Ok(match (fields.required("to")?, fields.position("at")?) {
-            ("earliest", None) => Self::At(StartAt::Earliest),
-            ("latest", None) => Self::At(StartAt::Latest),
-            ("offset", Some(at)) => Self::At(StartAt::Offset(Offset(at))),
-            ("time", Some(at)) => Self::At(StartAt::Timestamp(TimestampMs(at))),
-            ("skip", Some(count)) => Self::Skip(count),
-            _ => {
-                let forms = "to must be earliest or latest; or offset, time or skip, with at";
-                return Err(Error::BadRequest(forms.to_owned()));
-            }
-        })
+/// The group's committed offsets in the topics that the caller may see.
+async fn current_offsets(
+    call: &Call<'_>,
+    session: &Session,
+    group: &str,
+) -> Result<Current, Error> {
+    let mut current = Current::new();
+    for (topic_partition, committed) in session.admin.committed(group).await? {
+        if call.permissions.can_see_topic(&topic_partition.0) {
+            current.insert(topic_partition, committed.offset);
+        }
     }
+    Ok(current)
 }
 
 async fn member_count(session: &Session, group: &str) -> Result<usize, Error> {
@@ -62,16 +68,16 @@ async fn partitions_of(call: &Call<'_>, topic: &str, given: &[Value]) -> Result<
     if given.is_empty() { Ok((0..count).collect()) } else { given.iter().map(partition).collect() }
 }
 
-/// Returns the offsets to which a reset would move the group, and its member count. Changes
-/// nothing.
+/// Returns the offsets to which a reset would move the group, what that means in words, and the
+/// group's member count. Changes nothing.
 pub(super) async fn preview(call: &Call<'_>, body: &Value) -> Result<Value, Error> {
     let fields = Fields::of(body, &["group", "topic", "partitions", "to", "at"])?;
     let group = fields.required("group")?;
-    let target = Target::parse(fields)?;
+    let target = parse_target(fields)?;
     call.permissions.require(Operation::Describe, Resource::group(group), "describe this group")?;
     let session = call.session().await?;
     let members = member_count(&session, group).await?;
-    let committed = session.admin.committed(group).await?;
+    let current = current_offsets(call, &session, group).await?;
     let selected_partitions = match (fields.text("topic")?, fields.list("partitions")?) {
         (Some(topic), given) => {
             let partitions = partitions_of(call, topic, given).await?;
@@ -79,65 +85,57 @@ pub(super) async fn preview(call: &Call<'_>, body: &Value) -> Result<Value, Erro
         }
         (None, []) => {
             let existing = session.topics().await?;
-            let visible =
-                committed.keys().filter(|(topic, _)| call.permissions.can_see_topic(topic));
-            partitions_to_reset(&existing, visible)
+            target.default_partitions(&existing, current.keys())
         }
         (None, _) => return Err(Error::BadRequest("partitions need a topic".to_owned())),
     };
     if selected_partitions.is_empty() {
         return Err(Error::BadRequest("the group has no offsets yet; name a topic".to_owned()));
     }
-    let topic_partitions = selected_partitions
-        .iter()
-        .flat_map(|(topic, all)| all.iter().map(|number| (topic.as_str(), *number)));
-    let bounds =
-        fan_out::bounds(&session.cluster, &session.cluster.snapshot(), topic_partitions.collect())
-            .await;
-    let mut rows = Vec::new();
-    for (topic, partitions) in &selected_partitions {
-        let start = if let Target::At(start) = target { start } else { StartAt::Latest };
-        let target_offsets =
-            session.admin.find_offsets(topic, partitions, start).await.map_err(failure)?;
-        for (partition, Offset(mut offset)) in target_offsets {
-            let from = committed
-                .get(&(topic.clone(), partition))
-                .map(|committed_offset| committed_offset.offset.0);
-            let bounds = bounds.get(topic, partition).copied().unwrap_or_default();
-            if let Target::Skip(count) = target {
-                let no_offset_error =
-                    || Error::BadRequest(format!("{topic}-{partition} has no committed offset"));
-                let range = (Offset(bounds.start.unwrap_or(0)), Offset(offset));
-                offset = skip_ahead(Offset(from.ok_or_else(no_offset_error)?), count, range).0;
-            }
-            rows.push(json!({
-                "topic": topic,
-                "partition": partition,
-                "committed": from,
-                "offset": offset,
-                "lag": bounds.lag(offset),
-            }));
-        }
-    }
-    Ok(json!({ "members": members, "offsets": rows }))
+    let plan = Plan::new(&session.admin, &current, &selected_partitions, target).await;
+    let plan = plan.map_err(|error| match error {
+        reset::Error::NoCommit(_) => Error::BadRequest(error.to_string()),
+        reset::Error::NoLeader(_) => Error::Unavailable(error.to_string()),
+        reset::Error::Client(error) => failure(error),
+    })?;
+    let rows = plan.moves.iter().map(|one| {
+        json!({
+            "topic": one.topic,
+            "partition": one.partition,
+            "committed": one.from.map(|from| from.0),
+            "offset": one.to.0,
+            "lag": one.lag(),
+        })
+    });
+    Ok(json!({
+        "members": members,
+        "offsets": Vec::from_iter(rows),
+        "summary": plan.summary(),
+        "warning": target.warning(SystemClock.now()),
+    }))
 }
 
-/// Commits the given offsets, provided that the group has no members.
+/// Commits the given offsets, provided that the group has no members. A row that has `committed`,
+/// even as null, also requires that to be the group's offset still.
 pub(super) async fn reset(call: &Call<'_>, body: &Value) -> Result<Value, Error> {
     let fields = Fields::of(body, &["group", "offsets"])?;
     let group = fields.required("group")?;
     let mut offsets: BTreeMap<TopicPartition, Offset> = BTreeMap::new();
     let mut by_topic: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    let mut expected: Vec<(TopicPartition, Option<Offset>)> = Vec::new();
     let incomplete =
         || Error::BadRequest("offsets must list topic, partition and offset".to_owned());
     for row in fields.list("offsets")? {
-        // `committed` and `lag` are accepted and ignored, so that the rows of a preview can be sent
-        // back as they are.
+        let has_expectation = row.get("committed").is_some();
+        // `lag` is accepted and ignored, so that the rows of a preview can be sent back unchanged.
         let row = Fields::of(row, &["topic", "partition", "offset", "committed", "lag"])?;
         let topic = row.required("topic")?;
         let partition = row.int("partition", 0)?;
         let (partition, offset) = partition.zip(row.position("offset")?).ok_or_else(incomplete)?;
         offsets.insert((topic.to_owned(), partition), Offset(offset));
+        if has_expectation {
+            expected.push(((topic.to_owned(), partition), row.position("committed")?.map(Offset)));
+        }
         by_topic.entry(topic).or_default().push(format!("{partition}:{offset}"));
     }
     if offsets.is_empty() {
@@ -176,6 +174,12 @@ pub(super) async fn reset(call: &Call<'_>, body: &Value) -> Result<Value, Error>
     }
     if member_count(&session, group).await? > 0 {
         return Err(Error::Conflict("the group has members; stop its consumers first".to_owned()));
+    }
+    let current = current_offsets(call, &session, group).await?;
+    let moved = expected.iter().find(|(key, offset)| current.get(key) != offset.as_ref());
+    if let Some(((topic, number), _)) = moved {
+        let message = format!("the group's offset in {topic}-{number} has moved since the preview");
+        return Err(Error::Conflict(message));
     }
     let subject = |(topic, all): (&&str, &Vec<String>)| {
         format!("group {group}: topic {topic} to {}", all.join(","))

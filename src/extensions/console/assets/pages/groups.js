@@ -1,4 +1,4 @@
-// Consumer groups and their lag.
+// Consumer groups, their lag and its causes.
 
 /** @import { Column, Group, GroupDetail, Maybe, Page, Paged, Position, Rights, ShareGroups, View } from '../types' */
 import { deleteGroup } from '../actions/groups.js'
@@ -6,19 +6,40 @@ import { resetOffsets } from '../actions/offsets.js'
 import { Chart } from '../chart.js'
 import { actionButton } from '../dialog.js'
 import { h, update } from '../dom.js'
-import { UNKNOWN, count, counted, duration, short, withQuery } from '../format.js'
-import { card, empty, groupLink, memberCard, meter, missingNodes, muted, name, pagedTable, passed, searchBox, some, stat, status, table, topicLink } from '../widgets.js'
+import { UNKNOWN, count, counted, duration, sentence, short, withQuery } from '../format.js'
+import { eventMarks } from '../inspection.js'
+import { connected } from '../prose.js'
+import { card, commandLine, empty, groupLink, memberCard, meter, missingNodes, muted, name, notice, pagedTable, passed, searchBox, some, stat, status, table, topicLink } from '../widgets.js'
 import { shareGroupColumns } from './share-groups.js'
 import { topicFrame } from './topics.js'
 
+/** @param {Position} position */
+const knownLag = ({ lag, lag_at_least: least }) => lag ?? least ?? null
+
+/** @param {Position} position */
+const lagText = (position) => `${position.lag === null && position.lag_at_least ? '≥ ' : ''}${count(knownLag(position))}`
+
 /**
  * A cell with a row's lag, relative to the largest among `rows`.
- * @param {{ lag: Maybe<number> }[]} rows
+ * @param {Position[]} rows
  */
 function lagCell(rows) {
-  const largest = Math.max(1, ...rows.map((row) => row.lag ?? 0))
-  return (/** @type {{ lag: Maybe<number> }} */ { lag }) =>
-    (lag === null ? UNKNOWN : h('span', { class: 'inline' }, count(lag), meter(lag / largest, 'info')))
+  const largest = Math.max(1, ...rows.map((row) => knownLag(row) ?? 0))
+  return (/** @type {Position} */ row) => {
+    const lag = knownLag(row)
+    return lag === null ? h('span', { title: 'Unknown' }, UNKNOWN) : h('span', { class: 'inline' }, lagText(row), meter(lag / largest, 'info'))
+  }
+}
+
+/**
+ * One reason why the group is behind, with what to do about it.
+ * @param {GroupDetail['causes'][0]} cause
+ */
+function causeNotice({ kind, message, advice, command, transactional_id: transaction, client }) {
+  const link = transaction !== undefined
+    ? h('a', { href: withQuery('#/transaction', { id: transaction }) }, 'Show the transaction')
+    : kind === 'quota' && h('a', { href: withQuery('#/clients', { client_id: client }) }, 'Show the client')
+  return notice('warn', h('p', {}, h('strong', {}, `${sentence(message)}. `), `${advice} `, link), command && commandLine(connected(command)))
 }
 
 /**
@@ -28,7 +49,7 @@ function lagCell(rows) {
  */
 function positionColumns(rows) {
   /** @type {Column<Position>[]} */
-  const columns = [{ title: 'Age', class: 'number minor', cell: (row) => duration(row.age_ms) }]
+  const columns = [{ title: 'Age', class: 'number', cell: (row) => duration(row.age_ms) }]
   if (rows.some((row) => row.deleted_unread)) columns.push({ title: 'Deleted unread', class: 'number', cell: (row) => count(row.deleted_unread) })
   return columns
 }
@@ -53,9 +74,9 @@ export function groupsPage(view) {
       update(list, pagedTable(view, groups, [
         { title: 'Group', sort: 'name', cell: (group) => groupLink(group.id) },
         { title: 'State', cell: (group) => status(group.state) },
-        { title: 'Topics', class: 'minor', cell: (group) => some(group.topics.map(topicLink)) },
-        { title: 'Members', class: 'number minor', cell: (group) => count(group.members) },
-        { title: 'Coordinator', class: 'number minor', cell: (group) => `Node ${group.coordinator}` },
+        { title: 'Topics', cell: (group) => some(group.topics.map(topicLink)) },
+        { title: 'Members', class: 'number', cell: (group) => count(group.members) },
+        { title: 'Coordinator', class: 'number', cell: (group) => `Node ${group.coordinator}` },
         { title: 'Lag', sort: 'lag', class: 'number', cell: lagCell(groups.items) },
         ...positionColumns(groups.items),
       ], none))
@@ -87,7 +108,7 @@ export function consumersPage(view, topic) {
       update(list, pagedTable(view, groups, [
         { title: 'Group', cell: (group) => groupLink(group.id) },
         { title: 'State', cell: (group) => status(group.state) },
-        { title: 'Members on this topic', class: 'number minor', cell: (group) => count(group.members) },
+        { title: 'Members on this topic', class: 'number', cell: (group) => count(group.members) },
         { title: 'Lag', class: 'number', cell: lagCell(groups.items) },
         ...positionColumns(groups.items),
       ], empty(queues.total > 0 ? 'No consumer group reads this topic' : 'No group reads this topic', 'Consumers without a group are not listed.')))
@@ -104,7 +125,9 @@ export function consumersPage(view, topic) {
 export function groupPage(view) {
   const id = view.query.get('id') ?? ''
   const [stats, lists] = [h('div', { class: 'stats' }), h('div', { class: 'stack' })]
+  const why = h('div', { class: 'stack', hidden: true })
   const chart = new Chart('Lag', short, view.closed)
+  const marks = eventMarks(view, [chart], { group: id })
   /** @type {string[]} */
   let topics = []
   return {
@@ -119,31 +142,34 @@ export function groupPage(view) {
         actionButton(view, 'Delete group', operations.includes('Delete') ? null : 'Delete on the group', () => deleteGroup(id, '#/groups')),
       ]
     },
-    body: [h('div', { class: 'split' }, stats, chart.element), lists],
+    body: [why, h('div', { class: 'split' }, stats, chart.element), lists],
     async load() {
       /** @type {GroupDetail} */
-      const { group, assignor, members, partitions } = await view.get('group', passed(view, 'id', 'sort', 'skip'))
+      const { group, assignor, members, partitions, causes, notes } = await view.get('group', passed(view, 'id', 'sort', 'skip'))
       topics = group.topics
-      chart.append(group.lag)
+      chart.append(knownLag(group))
+      marks()
+      update(why, causes.map(causeNotice), notes.map((note) => notice('info', `${sentence(note)}.`)))
+      why.hidden = causes.length + notes.length === 0
       update(stats,
         stat('State', group.state ?? UNKNOWN, `${group.type ?? 'classic'} protocol`),
-        stat('Lag', count(group.lag), `offsets in ${counted(partitions.total, 'partition')}`),
+        stat('Lag', lagText(group), `offsets in ${counted(partitions.total, 'partition')}`),
         stat('Age', duration(group.age_ms), 'of the oldest next record'),
-        stat('Deleted unread', count(group.deleted_unread), 'offsets, since the first commit'),
+        stat('Deleted unread', count(group.deleted_unread), 'offsets, since the group began'),
         stat('Members', count(group.members), assignor ? name(`${assignor} assignor`) : 'no assignor'),
         stat('Coordinator', `Node ${group.coordinator}`, counted(group.topics.length, 'topic')))
       /** @param {GroupDetail['partitions']['items'][0]} row */
       const nextRecords = ({ topic, partition, committed }) => committed !== null
         && h('a', { href: withQuery(`#/topics/${topic}/records`, { partition, from: 'offset', at: committed }) }, 'Next records')
-      update(lists, card('Partitions', null, pagedTable(view, partitions, [
+      update(lists, card('Partitions', h('a', { href: withQuery('#/events', { group: id }) }, 'Events'), pagedTable(view, partitions, [
         { title: 'Topic', sort: 'partition', cell: (row) => topicLink(row.topic) },
         { title: 'Partition', class: 'number', cell: (row) => row.partition },
-        { title: 'Member', class: 'minor', cell: (row) => (row.member === null ? muted('None') : h('span', { class: 'mono' }, name(row.member))) },
-        { title: 'Committed', class: 'number minor', cell: (row) => count(row.committed) },
-        { title: 'End offset', class: 'number minor', cell: (row) => count(row.end_offset) },
+        { title: 'Member', cell: (row) => (row.member === null ? muted('None') : h('span', { class: 'mono' }, name(row.member))) },
+        { title: 'Committed', class: 'number', cell: (row) => (row.committed === null ? muted('None') : count(row.committed)) },
+        { title: 'End offset', class: 'number', cell: (row) => count(row.end_offset) },
         { title: 'Lag', sort: 'lag', class: 'number', cell: lagCell(partitions.items) },
         ...positionColumns(partitions.items),
-        { title: '', class: 'number minor', cell: nextRecords },
+        { title: '', class: 'number', cell: nextRecords },
       ], empty('No offsets are committed'))), memberCard(members))
     },
   }
