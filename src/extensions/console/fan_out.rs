@@ -3,13 +3,12 @@
 
 use crate::limits::console::NODE_WAIT_MS;
 use futures::future::join_all;
-use purlin_admin_api::lag::{Detail, GroupPosition};
 use purlin_admin_api::tags::TIER_USAGE_TAG;
 use purlin_admin_api::tier_usage::TierUsage;
 use purlin_base::ordered::Tree as _;
 use purlin_base::protocol::Request;
 use purlin_base::protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
-use purlin_base::types::{LeaderEpoch, NodeId, Offset};
+use purlin_base::types::{LeaderEpoch, NodeId};
 use purlin_client_core::bulk::Bound;
 use purlin_client_core::cluster::Snapshot;
 use purlin_client_core::requests::{PartitionWithEpoch, list_offsets};
@@ -120,15 +119,6 @@ impl Bounds {
     /// The number of offsets between the bounds, if both are known.
     pub(super) fn len(self) -> Option<i64> {
         Some((self.end? - self.start?).max(0))
-    }
-
-    /// The lag and related figures of a group that has committed this offset.
-    pub(super) fn position(self, committed: Offset, detail: Option<Detail>) -> GroupPosition {
-        GroupPosition::new(committed, self.start.map(Offset).zip(self.end.map(Offset)), detail)
-    }
-
-    pub(super) fn lag(self, committed: i64) -> Option<i64> {
-        self.position(Offset(committed), None).lag
     }
 }
 
