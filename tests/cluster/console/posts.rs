@@ -270,7 +270,11 @@ fn actions_obey_the_acls_of_the_browsers_address_and_are_audited() {
     admin("group seek g --topic u --to 1", "");
     let (_, preview) = act("preview-offsets", json!({ "group": "g", "to": "skip", "at": 9 }));
     let row = json!({ "topic": "u", "partition": 0, "committed": 1, "offset": 3, "lag": 0 });
-    assert_eq!(preview, json!({ "members": 0, "offsets": [row] }));
+    let summary = "the group will skip 2 records";
+    assert_eq!(
+        preview,
+        json!({ "members": 0, "offsets": [row], "summary": summary, "warning": null })
+    );
     let mut member =
         purlin_at(node.bootstrap(), &["consume", "u", "-g", "live", "--command-config"]);
     member.arg(node.data().join("admin.properties")).stdout(Stdio::null());

@@ -119,7 +119,7 @@ async function pages() {
   })
 
   await step('a link to a deleted record says that it is gone', async () => {
-    await cluster.run(['topic', 'delete-records', 'wide', '--partition', '0', '--before', '10', '--yes'])
+    await cluster.run(['topic', 'delete-records', 'wide:0', '--before', '10', '--yes'])
     await open('topics/wide/records?partition=0&from=offset&at=3')
     await shows('.notice', 'Offset 3 of partition 0 was deleted')
     await commandPrintsRows()
