@@ -112,6 +112,12 @@ export class Cluster {
     return this.run(['produce', topic, '-q', '-i', 'jsonl', ...words], jsonl(records))
   }
 
+  /** Produces the records of `burst()` twice a second, until `unload`. */
+  steadily(topic, burst, ...words) {
+    const { stdin } = this.piped(['produce', topic, '-q', '-i', 'jsonl', ...words])
+    this.#timers.push(setInterval(() => stdin.writableNeedDrain || stdin.write(jsonl(burst())), 500))
+  }
+
   /** Starts three nodes, each also with `flags`. */
   async start(flags = []) {
     // Long sessions keep a busy test machine from fencing nodes.
@@ -146,9 +152,7 @@ export class Cluster {
       this.#spawn(['consume', topic, '--group', group, '-q'], 'ignore')
     }
     for (const [topic, size] of [['orders', 12], ['page-views', 40]]) {
-      const { stdin } = this.#spawn(['produce', topic, '-q', '-i', 'jsonl'], ['pipe', 'ignore', 'ignore'])
-      const burst = () => Array.from({ length: Math.round(size * (1.3 + Math.sin(Date.now() / 9000 + size) / 2 + Math.random() / 3)) }, order)
-      this.#timers.push(setInterval(() => stdin.writableNeedDrain || stdin.write(jsonl(burst())), 500))
+      this.steadily(topic, () => Array.from({ length: Math.round(size * (1.3 + Math.sin(Date.now() / 9000 + size) / 2 + Math.random() / 3)) }, order))
     }
     writeFileSync(join(this.folder, 'archive.toml'), 'name = "archive-payments"\n[source]\ntype = "topic"\ntopic = "payments"\n[sink]\ntype = "file"\npath = "archive.jsonl"\n')
     this.#spawn(['connect', 'run', 'archive.toml'], ['ignore', 'ignore', 'inherit'])

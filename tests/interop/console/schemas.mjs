@@ -154,7 +154,7 @@ export async function schemasWithLogins() {
     await open('schemas')
     await showsRow('orders-key')
     assert.equal(await main.locator('tbody tr').count(), 1)
-    assert.deepEqual(await page.locator('#nav a').allTextContents(), ['Topics', 'Schemas'])
+    assert.deepEqual(await page.locator('#nav a').allTextContents(), ['Topics', 'Schemas', 'Top', 'Clients', 'Slow requests', 'Events'])
     await open('subject?name=orders-value')
     await shows('[role=alert]', 'User:ann may not read this subject')
     await open('share-group?id=mailers')

@@ -5,8 +5,8 @@ import { shellLine } from './caller.js'
 import { h } from './dom.js'
 import { printable, withQuery } from './format.js'
 
-/** These work on a data directory or a bucket, and take no address. */
-const LOCAL_COMMAND = /^purlin (node (init|join|start|container|ca|recover|separate|confirm-move)|cluster restore|config|context|dev|log|torture)\b/
+/** These work on a node's own files, and take no address. */
+const LOCAL_COMMAND = /^purlin (node (init|join|start|container|ca|recover|separate|confirm-move)|config|context|dev|log|torture)\b/
 const NOTABLE = /(`[^`]+`|\bdocs\/(?:operating|reference|securing|using)\/[A-Z_]+\.md(?:#[\w-]+)?|\band \d+ more\b)/
 
 /**

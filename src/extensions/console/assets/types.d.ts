@@ -128,16 +128,17 @@ export interface Acl {
 export interface Quota { entity: Record<string, Maybe<string>>; quota: string; value: number }
 
 export interface OffsetPreview {
-  members: number
+  members: number; summary: string; warning: Maybe<string>
   offsets: { topic: string; partition: number; committed: Maybe<number>; offset: number; lag: Maybe<number> }[]
 }
-export interface Position { lag: Maybe<number>; age_ms: Maybe<number>; deleted_unread: Maybe<number> }
+export interface Position { lag: Maybe<number>; lag_at_least?: Maybe<number>; age_ms: Maybe<number>; deleted_unread: Maybe<number> }
 export interface Group extends Position {
   id: string; type: Maybe<string>; state: Maybe<string>; coordinator: number; members: Maybe<number>
   topics: string[]
 }
 export interface GroupDetail {
-  group: Group; assignor: Maybe<string>
+  group: Group; assignor: Maybe<string>; notes: string[]
+  causes: { kind: string; message: string; advice: string; command: Maybe<string>; transactional_id?: string; client?: string }[]
   members: { id: string; instance_id: Maybe<string>; client_id: string; host: string; partitions: number; tasks?: { process: string; active_tasks: string[]; standby_tasks: string[] } }[]
   partitions: Paged<Position & {
     topic: string; partition: number; committed: Maybe<number>; end_offset: Maybe<number>
