@@ -5,6 +5,7 @@ import { ApiError } from './api.js'
 import { caller, shellLine } from './caller.js'
 import { h, icon, update } from './dom.js'
 import { printable, sentence } from './format.js'
+import { prose } from './prose.js'
 import { commandLine, empty, notice } from './widgets.js'
 
 const TOAST_MS = 6000
@@ -183,7 +184,7 @@ function open(view, action, refused) {
     } catch (error) {
       if (error instanceof AskAgain) return present('question', error.question)
       if (!(error instanceof ApiError)) throw error
-      update(problem, notice('bad', h('strong', {}, `${sentence(printable(error.message))}. `), error.code !== 'bad_request' && error.next))
+      update(problem, notice('bad', h('strong', {}, `${sentence(printable(error.message))}. `), error.code !== 'bad_request' && prose(error.next)))
     } finally {
       isBusy = false
       show()

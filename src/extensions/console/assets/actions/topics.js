@@ -8,6 +8,7 @@ import { h, update } from '../dom.js'
 import { NUMBER_FORMATS } from '../field.js'
 import { choice, labelled, numberOf, pairsOf, side, textArea, textInput, tick } from '../form.js'
 import { count, counted, printable, sentence, withQuery } from '../format.js'
+import { connected } from '../prose.js'
 import { commandLine, name, notice } from '../widgets.js'
 
 /**
@@ -16,7 +17,7 @@ import { commandLine, name, notice } from '../widgets.js'
  */
 const consequences = ({ effects, undo }) => [
   ...[...effects, ...(undo ? [undo.text] : [])].map((text) => h('p', {}, printable(text))),
-  undo?.command && commandLine(undo.command),
+  undo?.command && commandLine(connected(undo.command)),
 ]
 
 /**

@@ -6,6 +6,7 @@ import { caller, mayOnCluster, option } from '../caller.js'
 import { actionButton } from '../dialog.js'
 import { h, update } from '../dom.js'
 import { count, exactBytes, sentence, withQuery } from '../format.js'
+import { connected } from '../prose.js'
 import { card, empty, muted, name, notice, pagedTable, passed, searchBox, tag } from '../widgets.js'
 
 const missing = () => (mayOnCluster('Alter') ? null : 'Alter on the cluster')
@@ -62,7 +63,7 @@ export function aclsPage(view) {
       const { acls, enforced, super_user: isSuperUser, ignores_groups: ignoresGroups } = await view.get('acls', { ...passed(view, 'search', 'principal', 'skip'), inherited })
       update(warning, !enforced && notice('warn', h('strong', {}, 'This cluster has no authorizer. '), 'Every client may do everything; a secure cluster has one.'),
         isSuperUser && notice('info', h('strong', {}, 'This is a super user. '), 'It may do everything, whatever the ACLs say.'),
-        ignoresGroups && notice('warn', h('strong', {}, 'ACLs for groups match nobody. '), 'To apply them, run ', h('code', {}, 'purlin cluster config set purlin.acl.groups.enable=true')))
+        ignoresGroups && notice('warn', h('strong', {}, 'ACLs for groups match nobody. '), 'To apply them, run ', h('code', {}, connected('purlin cluster config set purlin.acl.groups.enable=true'))))
       update(list, pagedTable(view, acls, [
         { title: 'Principal', cell: (acl) => [h('strong', {}, name(acl.principal)), acl.host !== '*' && h('small', {}, 'from ', name(acl.host))] },
         { title: 'Operation', cell: (acl) => h('span', { class: 'inline' }, tag(acl.permission, acl.permission === 'Deny' ? 'bad' : 'good'), acl.operation) },
@@ -103,7 +104,7 @@ export function quotasPage(view) {
         { title: 'Quota', class: 'wrap', cell: (one) => h('span', { class: 'mono' }, one.quota) },
         { title: 'Limit on each node', class: 'number', cell: rate },
         { title: '', class: 'buttons', cell: (one) => actionButton(view, 'Remove', missingForQuotas(), () => removeQuota(one)) },
-      ], empty('No quotas', ['Set one with ', h('code', {}, 'purlin quota set --user NAME producer_byte_rate=10M')])))
+      ], empty('No quotas', 'A quota limits the bytes or requests of a user or a client id.')))
     },
   }
 }
