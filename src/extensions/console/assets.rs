@@ -61,6 +61,7 @@ const ASSETS: &[(&str, &[u8])] = assets![
 const MANUAL: &[(&str, &[u8])] = assets![
     "manual/operating/BACKUP.md",
     "manual/operating/CONFIGURATION.md",
+    "manual/operating/CONSUMER_LAG.md",
     "manual/operating/CONTAINERS.md",
     "manual/operating/INSTALL.md",
     "manual/operating/MIRRORS.md",
