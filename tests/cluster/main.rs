@@ -18,6 +18,7 @@ mod fixture;
 mod forced_recovery;
 mod forks;
 mod founding;
+mod group_causes;
 mod harness;
 mod health;
 mod history;
