@@ -78,7 +78,9 @@ async fn remove_predecessors(metadata: &purlin_metadata::Handle) {
         let retired = succession::retired(metadata.image().state(), &status.voters, status.node_id);
         for &node_id in retired.iter().filter(|id| earlier.contains(*id)) {
             let removal = metadata.propose(Command::UnregisterBroker(UnregisterBroker { node_id }));
-            match Cause::rule("its pod has started again as another node").scope(removal).await {
+            let cause = Cause::rule("its pod has started again as another node");
+            let outcome = cause.scope(removal).await;
+            match outcome {
                 Ok(Response::UnregisterBroker(Ok(()))) => {
                     purlin_base::info!(node = %node_id, "removed the node that this pod has replaced");
                 }
