@@ -279,6 +279,9 @@ fn a_reset_counts_partitions_without_a_commit_and_names_its_zone() {
     assert_has(site.cause("billing", "no_members"), &["has no members"]);
     assert_has(said("group seek billing --to @2099-01-01"), &["in the future", "skip 900 records"]);
     assert_eq!(site.describe("billing")["causes"], json!([]));
+    // Resets that move forward, one after the other, are not taken for a consumer's commits.
+    site.produce("orders", 0, 1);
+    assert_eq!(kinds(&site.describe("billing")), ["no_members"]);
 }
 
 #[test]

@@ -176,6 +176,25 @@ impl Admin {
         group: &str,
         offsets: &BTreeMap<TopicPartition, Offset>,
     ) -> Result<(), Error> {
+        self.commit_or_reset(group, offsets, false).await
+    }
+
+    /// As [`Self::commit`], for an operator's reset, which is no sign of a running consumer.
+    #[doc(hidden)]
+    pub async fn reset_offsets(
+        &self,
+        group: &str,
+        offsets: &BTreeMap<TopicPartition, Offset>,
+    ) -> Result<(), Error> {
+        self.commit_or_reset(group, offsets, true).await
+    }
+
+    async fn commit_or_reset(
+        &self,
+        group: &str,
+        offsets: &BTreeMap<TopicPartition, Offset>,
+        is_reset: bool,
+    ) -> Result<(), Error> {
         let coordinator = Coordinator::new(self.cluster.clone(), group);
         let topic_partition = |((topic, partition), offset): (&TopicPartition, &Offset)| {
             let topic = Arc::from(topic.as_str());
@@ -186,7 +205,8 @@ impl Admin {
         let commits: Vec<_> = offsets.iter().map(topic_partition).collect();
         let timeout = Duration::from_millis(self.cluster.options().request_timeout_ms);
         let attempt = || async {
-            let responses = offsets::commit(&coordinator, None, &commits, timeout).await?;
+            let responses =
+                offsets::commit_or_reset(&coordinator, None, &commits, timeout, is_reset).await?;
             responses.iter().try_for_each(|(TopicIdPartition { topic, partition, .. }, code)| {
                 check(format!("committing {topic}-{partition} for group '{group}'"), *code, None)
             })

@@ -2,6 +2,7 @@
 
 use crate::coordinator::Coordinator;
 use crate::{Error, requests};
+use purlin_admin_api::tags::POSITION_TAG;
 use purlin_base::protocol::messages::offset_commit::{
     OffsetCommitPartition, OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic,
 };
@@ -210,6 +211,17 @@ pub(crate) async fn commit(
     offsets: &[(TopicIdPartition, Offset, LeaderEpoch)],
     timeout: Duration,
 ) -> Result<Vec<(TopicIdPartition, ErrorCode)>, Error> {
+    commit_or_reset(coordinator, member, offsets, timeout, false).await
+}
+
+/// As [`commit`]. With `is_reset`, a Purlin coordinator does not take the sender for a consumer.
+pub(crate) async fn commit_or_reset(
+    coordinator: &Coordinator,
+    member: Option<Identity>,
+    offsets: &[(TopicIdPartition, Offset, LeaderEpoch)],
+    timeout: Duration,
+    is_reset: bool,
+) -> Result<Vec<(TopicIdPartition, ErrorCode)>, Error> {
     let rows = offsets.iter().map(|(topic_partition, offset, epoch)| {
         (
             &*topic_partition.topic,
@@ -222,6 +234,9 @@ pub(crate) async fn commit(
     });
     let mut request = commit_request(coordinator, rows);
     (request.member_id, request.generation_id_or_member_epoch) = member.unwrap_or((Str::EMPTY, -1));
+    if is_reset {
+        request.unknown_tagged_fields.push(POSITION_TAG, Default::default());
+    }
     let by_id = offsets.iter().all(|(topic_partition, _, _)| !topic_partition.topic_id.is_zero());
     let version_max = if by_id { i16::MAX } else { COMMIT_BY_NAME_VERSION_MAX };
     let response =

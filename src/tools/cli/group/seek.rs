@@ -123,7 +123,7 @@ pub(super) async fn run(args: SeekArgs) -> Result<(), Failure> {
     let result = match (args.dry_run, is_share) {
         (true, _) => Ok(()),
         (false, true) => admin.seek_share_group(group, &offsets).await,
-        (false, false) => admin.commit(group, &offsets).await,
+        (false, false) => admin.reset_offsets(group, &offsets).await,
     };
     if let Err(error) = result {
         return Err(group_failure(&admin, group, error, change_error_converter(group)).await);

@@ -185,6 +185,6 @@ pub(super) async fn reset(call: &Call<'_>, body: &Value) -> Result<Value, Error>
         format!("group {group}: topic {topic} to {}", all.join(","))
     };
     let subjects: Vec<String> = by_topic.iter().map(subject).collect();
-    audited(call, "reset-offsets", &subjects, session.admin.commit(group, &offsets)).await?;
+    audited(call, "reset-offsets", &subjects, session.admin.reset_offsets(group, &offsets)).await?;
     Ok(json!({}))
 }

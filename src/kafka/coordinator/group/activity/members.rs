@@ -108,8 +108,8 @@ impl GroupTable {
         }
     }
 
-    /// Notes a commit to a group without members, which replaces one from `previous`. A tool resets
-    /// offsets once, whereas a consumer commits again and again.
+    /// Notes a commit to a group without members, which replaces one from `previous`. Kafka's tools
+    /// do not mark a reset, but send it once, whereas a consumer commits again and again.
     pub(in crate::group) fn note_commit_of_non_member(
         &mut self,
         now: Now,

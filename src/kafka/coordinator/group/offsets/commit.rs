@@ -17,6 +17,7 @@ use crate::group::step::Step;
 use crate::group::table::Group;
 use crate::limits::{GROUP_COMMIT_BYTES_MAX, GROUP_OFFSETS_BYTES_MAX, GROUPS_PER_SHARD_MAX};
 use crate::machine::Topic;
+use purlin_admin_api::tags::POSITION_TAG;
 use purlin_base::protocol::messages::offset_commit::{
     OffsetCommitPartition, OffsetCommitPartitionResult, OffsetCommitRequest, OffsetCommitResponse,
     OffsetCommitTopic, OffsetCommitTopicResult,
@@ -88,6 +89,7 @@ impl Groups {
             transaction,
             committer,
             is_from_source_member,
+            is_reset: request.unknown_tagged_fields.get(POSITION_TAG).is_some(),
             is_by_non_member: self
                 .table
                 .groups
@@ -280,7 +282,7 @@ impl Groups {
                 step.topics.log_start(topic.id, partition),
                 &mut value,
             );
-            if commit.is_by_non_member && value.offset >= old.offset {
+            if commit.is_by_non_member && !commit.is_reset && value.offset >= old.offset {
                 let previous = old.commit_time;
                 self.table.note_commit_of_non_member(step.now, &key.group, previous);
             }
@@ -322,6 +324,8 @@ struct Commit {
     /// Whether the group has no members, so that the sender is a tool or a consumer that assigns
     /// its own partitions. Unlike `committer`, this also covers transactions.
     is_by_non_member: bool,
+    /// Whether one of Purlin's tools has marked the request as an operator's reset.
+    is_reset: bool,
 }
 
 /// An upper bound of the bytes of a request's records. Each record repeats the group and topic
