@@ -155,7 +155,7 @@ export function groupPage(view) {
         stat('State', group.state ?? UNKNOWN, `${group.type ?? 'classic'} protocol`),
         stat('Lag', lagText(group), `offsets in ${counted(partitions.total, 'partition')}`),
         stat('Age', duration(group.age_ms), 'of the oldest next record'),
-        stat('Deleted unread', count(group.deleted_unread), 'offsets, since the group began'),
+        stat('Deleted unread', count(group.deleted_unread), 'offsets in all'),
         stat('Members', count(group.members), assignor ? name(`${assignor} assignor`) : 'no assignor'),
         stat('Coordinator', `Node ${group.coordinator}`, counted(group.topics.length, 'topic')))
       /** @param {GroupDetail['partitions']['items'][0]} row */
