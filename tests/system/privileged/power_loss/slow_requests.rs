@@ -22,7 +22,9 @@ fn a_slow_disk_is_named_a_minute_later() {
     std::thread::sleep(Duration::from_secs(60));
 
     let slow = bench.cluster.json("cluster slow --topic orders");
-    assert_eq!(slow["causes"][0]["cause"], format!("the disk of node 2 ({directory})"), "{slow}");
+    assert_eq!(slow["causes"][0]["cause"], "the disk of node 2", "{slow}");
+    let disk = &slow["requests"][0]["waited_for"];
+    assert!(disk["directory"].as_str().expect("a disk").starts_with(&directory), "{disk}");
     assert!(slow["requests"][0]["stages"]["sync"].as_f64() > Some(300.0), "{slow}");
     bench.cluster.nodes()[1].wait_for_code("replica_slow");
 }

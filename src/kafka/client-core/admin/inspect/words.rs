@@ -25,13 +25,6 @@ pub fn cause_of(request: &Request) -> String {
             format!("the follower on node {node}")
         }
         (Some(Stage::Followers), _) => "the followers".to_owned(),
-        (
-            Some(Stage::Sync | Stage::Append | Stage::Handling),
-            Some(WaitedFor::Disk { node, directory }),
-        ) => match directory.as_str() {
-            "" => format!("the disk of node {node}"),
-            directory => format!("the disk of node {node} ({directory})"),
-        },
         (Some(Stage::Sync), _) => format!("the disk of node {node}"),
         (Some(Stage::Append), _) => format!("appends on node {node}"),
         (Some(Stage::Handling), _) => format!("handling {} on node {node}", request.api),
