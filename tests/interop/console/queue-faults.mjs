@@ -106,7 +106,7 @@ async function deadLetters() {
     assert.equal(await main.getByRole('link', { name: 'jobs-0 at 44' }).count(), 0)
     await look('deleted-jobs')
     await click('jobs-0 at 45', 'link')
-    await shows('tbody tr:first-child', /job 5$/)
+    await main.locator('tbody tr:first-child').getByText('job 5', { exact: true }).waitFor()
   })
 
   await step('a redrive from the second page shows the five letters that are left', async () => {
@@ -179,7 +179,7 @@ async function transactions() {
     await shows('.empty', 'No transaction is hanging')
 
     // The coordinator loses the transaction together with its topic.
-    await purlin('topic delete __transaction_state')
+    await purlin('topic delete __transaction_state --yes')
     await open('topics/stock')
     await shows('.notice', /A hanging transaction of producer \d+ holds back stock-0 from offset 1/)
     const abort = await main.locator('.notice code').textContent()
