@@ -23,10 +23,7 @@ async function commandPrintsRows() {
   assert.deepEqual(placesIn(await runShownCommand()).sort(), (await rows()).sort(), await command())
 }
 
-async function search(topic, query) {
-  await page.goto('about:blank')
-  await open(`topics/${topic}/search?${new URLSearchParams(query)}`)
-}
+const search = (topic, query) => Promise.all([page.waitForResponse(/\/search$/), open(`topics/${topic}/search?${new URLSearchParams(query)}`)])
 
 /** Checks that a search and its command both find exactly these records. */
 async function finds(topic, query, places) {
@@ -102,10 +99,14 @@ async function pages() {
     await main.locator('.record').first().waitFor()
     assert.deepEqual(await rows(), before)
     await commandPrintsRows()
+    for (const first of [249, 299]) {
+      await click('Newer')
+      await firstRowIs(`entry ${first}`)
+    }
     await click('Newer')
-    await firstRowIs('entry 249')
+    await shows('.pager', /50 records.*no newer ones/)
     await page.reload()
-    await firstRowIs('entry 249')
+    await firstRowIs('entry 299')
   })
 
   await step('partitions that are added while Records is open are listed', async () => {

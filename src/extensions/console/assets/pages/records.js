@@ -33,7 +33,7 @@ class Browser {
   holds = []
   /** The parameters for which `page` was loaded. */
   loadedFor = ''
-  /** The cursor in the address when Newer was clicked, which stays if there is nothing newer. @type {Maybe<Query>} */
+  /** The cursor in the address when Newer was clicked, which stays if there is nothing newer. @type {Maybe<Record<string, string>>} */
   cursorBeforeNewer = null
   /** Whether Newer found nothing. */
   isAtEnd = false
@@ -252,11 +252,16 @@ class Browser {
 
   /**
    * Changes the address so that it describes the records on the screen, which stay.
-   * @param {Query} changes
+   * @param {Record<string, Maybe<string>>} changes
    */
   keepPage(changes) {
-    this.view.set(changes)
+    // `set` loads at once, so the page must already count as loaded for the new parameters.
+    for (const [name, value] of Object.entries(changes)) {
+      if (value) this.view.query.set(name, value)
+      else this.view.query.delete(name)
+    }
     this.loadedFor = this.wanted
+    this.view.set({})
     this.show()
   }
 
