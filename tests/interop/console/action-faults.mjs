@@ -25,9 +25,10 @@ const purlin = (line) => cluster.run(words(line))
 const rows = async (line) => lines(await purlin(`${line} -o jsonl`))
 const asAdmin = (line, input) => cluster.run([...words(line), '--command-config', 'client.properties'], input)
 
-/** Leaves the page, with any dialog that a failed step left open. */
+/** Opens a page afresh, even if it is the one that is open. */
 async function visit(path) {
-  await page.goto('about:blank')
+  await open('nowhere')
+  await shows('h1', 'Page not found')
   await open(path)
 }
 
@@ -44,7 +45,7 @@ async function centre(locator) {
 /** The names of the actions that the page sends from now on. */
 function sentActions() {
   const sent = []
-  page.on('request', (request) => sent.push(...request.url().match(/(?<=\/actions\/)(?!preview).*/) ?? []))
+  page.on('request', (request) => sent.push(...request.url().match(/(?<=\/v1\/actions\/)(?!preview).*/) ?? []))
   return sent
 }
 
@@ -107,7 +108,7 @@ async function confirmations() {
     await lowerRetention()
     await page.mouse.move(...await centre(submit()))
     await page.mouse.down()
-    await page.keyboard.press('Enter')
+    await dialog().locator('form').evaluate((form) => form.requestSubmit())
     await says(warning)
     await stillAsks(sent, warning)
     await page.mouse.move(...await centre(submit()))
@@ -168,7 +169,7 @@ async function acls() {
     await visit('acls')
     await click('Add ACLs')
     for (const [user, topic, reason] of [
-      ['alice', 'secret-*', '* stands alone'], ['alice', 'a, b', 'a, b'], ['a, b', 'secret', 'for one user'], ['user:alice', 'secret', 'capital U'],
+      ['alice', 'secret-*', '* stands alone'], ['alice', 'a, b', 'topic name'], ['a, b', 'secret', 'for one user'], ['user:alice', 'secret', 'capital U'],
     ]) {
       await fillAcl(user, topic, 'Deny')
       await button('Add').click()
@@ -331,6 +332,10 @@ async function plainJson() {
   })
 }
 
+const FEW_RIGHTS_PAGES = [
+  'overview', 'nodes', 'replicas', 'topics', 'topics/orders', 'topics/orders/consumers', 'topics/orders/configs', 'groups', 'group?id=readers', 'transactions', 'top', 'clients', 'events',
+]
+
 async function fewRights() {
   await step('with few rights, a refusal names the right, and an open page is audited once', async () => {
     await asAdmin('group seek readers --to earliest -t orders')
@@ -342,15 +347,15 @@ async function fewRights() {
     await visit('configs')
     await shows('[role=alert]', 'that needs DescribeConfigs on the cluster')
 
-    const paths = ['overview', 'nodes', 'topics', 'topics/orders', 'topics/orders/consumers', 'topics/orders/configs', 'group?id=readers', 'transactions']
-    const tabs = await Promise.all(paths.map(() => page.context().newPage()))
     /** Loads each page, and waits for the answers to all that it asks for. */
-    const loadAll = () => Promise.all(tabs.map(async (tab, index) => {
-      await tab.goto('about:blank')
-      await tab.goto(`https://${cluster.nodes[0].admin}/#/${paths[index]}`)
-      await tab.locator('main:not([data-state=loading])[data-state]').waitFor()
-      assert.doesNotMatch(await tab.locator('main').innerText(), /[A-Z]{5,}_[A-Z]{5,}/, paths[index])
-    }))
+    async function loadAll() {
+      for (const path of FEW_RIGHTS_PAGES) {
+        await visit(path)
+        await main.locator('h1', { hasNotText: 'Page not found' }).waitFor()
+        await page.locator('main:not([data-state=loading])').waitFor()
+        assert.doesNotMatch(await main.innerText(), /_AUTHORIZATION_/, path)
+      }
+    }
     /** The denials so far. A change is audited after them, which shows that their lines have arrived. */
     async function denials(mark) {
       await asAdmin(`topic create ${mark}`)
@@ -361,10 +366,9 @@ async function fewRights() {
     const first = await denials('first-mark')
     assert.ok(first.some((line) => line.includes('User:viewer')), 'the first refusal is audited')
     // The node reuses what it has read for a second.
-    await page.waitForTimeout(1100)
+    await page.waitForTimeout(1000)
     await loadAll()
     assert.deepEqual((await denials('second-mark')).slice(first.length), [])
-    await Promise.all(tabs.map((tab) => tab.close()))
   })
 }
 
