@@ -23,6 +23,7 @@ const rowTexts = () => main.locator('.card:last-child tbody tr').allTextContents
 /** Looks at the page in both themes and on a phone. */
 async function lookEverywhere(name, ...selectors) {
   await look(name)
+  assert.ok(await main.locator('.scroll').evaluateAll((tables) => tables.every((table) => table.scrollWidth <= table.clientWidth)), `${name} has a table that scrolls`)
   await page.emulateMedia({ colorScheme: 'dark' })
   await look(`${name}-dark`)
   await page.emulateMedia({ colorScheme: 'light' })
@@ -65,8 +66,8 @@ async function top() {
     await click('Live')
     await shows('.equivalent code', '--once')
     const paused = await rowTexts()
-    // A page that stands still asks only whether its node lives.
-    assert.match((await page.waitForRequest(/api\/v1/)).url(), /\/info$/)
+    // The frame probes its node only after a silence that is longer than the time between two refreshes.
+    assert.match((await page.waitForRequest(/api\/v1\/(top|info)/)).url(), /\/info$/)
     assert.deepEqual(await rowTexts(), paused)
     await Promise.all([page.waitForResponse(/api\/v1\/top/), click('Live')])
     for (const bad of ['top?last=16m', 'top?view=clients&topic=a', 'slow?last=0', 'events?kind=nonsense', 'events?topic=a&node=1']) {
@@ -106,8 +107,8 @@ async function slow() {
     cluster.freeze(3)
     await sleep(FREEZE_MS)
     cluster.thaw(3)
-    await open('slow')
-    await shows('.card', /What they waited for.*The follower on node 3/)
+    await open('slow?client_id=shop')
+    await shows('.card', /What they waited for.*The follower on node/)
     const row = main.locator('tbody tr', { hasText: 'The follower on node 3' }).filter({ hasText: 'Produce' }).first()
     assert.match(await row.textContent(), /Followers [\d,]+ ms/)
     const widths = await row.locator('.bar i').evaluateAll((parts) => parts.map((part) => [part.className, part.clientWidth]))
@@ -165,8 +166,10 @@ async function events() {
   })
 
   await step('Events: pages', async () => {
-    const names = Array.from({ length: 60 }, (_, index) => `t${index}`)
-    for (const name of names) await cluster.run(['quota', 'set', '--client-id', name, 'producer_byte_rate=1M'])
+    for (let index = 0; index < 60; index++) {
+      const data = { entity: { 'client-id': `t${index}` }, quota: 'producer_byte_rate', value: '1M' }
+      assert.ok((await page.request.post(`http://${cluster.nodes[0].admin}/api/v1/actions/set-quota`, { data })).ok())
+    }
     await open('events?kind=quota_changed')
     await firstRowIs('t59')
     await click('Older')

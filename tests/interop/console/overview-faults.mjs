@@ -56,6 +56,8 @@ async function healthy() {
   await step('the manual is built in, and its links lead somewhere', async () => {
     const sections = new Set()
     const links = new Set()
+    // Laying the pages out would take most of the time.
+    await main.evaluate((element) => (element.hidden = true))
     for (const folder of ['operating', 'reference', 'securing', 'using']) {
       for (const file of readdirSync(`docs/${folder}`).filter((one) => one.endsWith('.md'))) {
         const address = `#/manual/${folder}/${file.replace('.md', '')}`
@@ -74,6 +76,7 @@ async function healthy() {
         for (const link of found.links) links.add(link)
       }
     }
+    await main.evaluate((element) => (element.hidden = false))
     assert.ok(links.size > 200)
     assert.deepEqual([...links.difference(sections)], [])
   })
@@ -108,7 +111,7 @@ async function oneNodeDown() {
     await open('replicas')
     await showsRow('orders')
     const first = main.locator('tbody tr').first()
-    assert.match(await first.textContent(), /^single.*Unreadable: \d/)
+    assert.match(await first.textContent(), /^single.*Unreadable: partition \d/)
     const unreadable = first.locator('td:last-child .squares i').first()
     assert.match(await unreadable.getAttribute('title'), /Unreadable$/)
     const lostCopy = main.locator('tr', { hasText: 'orders' }).locator('.lost').first()
@@ -122,8 +125,12 @@ async function oneNodeDown() {
     const reason = reasons().locator('strong', { hasText: 'are under-replicated' })
     const total = Number(/^\d+/.exec(await reason.textContent())[0])
     await reason.getByRole('link', { name: `and ${total - 5} more` }).click()
-    await showsRow('orders', 'Under-replicated: 0–17')
-    assert.equal(await main.locator('tbody tr', { hasText: 'single' }).count(), 0)
+    await showsRow('orders', 'Under-replicated: partitions 0–17')
+    const { topics } = await api('replicas?problem=under_replicated&internal=true')
+    assert.equal(topics.items.flatMap((row) => row.affected).length, total)
+    await main.getByLabel('Problem').selectOption('Offline')
+    await main.locator('tbody tr', { hasText: 'orders' }).waitFor({ state: 'detached' })
+    await showsRow('single', 'Offline: partition')
     await look('replicas-filtered')
   })
 
@@ -166,6 +173,9 @@ async function servingNodeFails() {
       await linkTo(1).waitFor()
       await linkTo(2).waitFor()
       await look('hung')
+      await page.getByRole('link', { name: 'Replica map' }).click()
+      await shows('h1', 'Replica map')
+      assert.ok(await linkTo(1).isVisible(), 'another page says so at once')
     } finally {
       cluster.thaw(3)
     }

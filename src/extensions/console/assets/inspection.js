@@ -179,7 +179,10 @@ export const quotaColumn = (view) => ({
 export const kindName = (kind) => sentence(kind.replaceAll('_', ' ')).replace(/^(Acl|Isr)\b/, (word) => word.toUpperCase())
 
 /** @param {ClusterEvent} event */
-const markText = ({ kind, words }) => printable(`${kindName(kind)}: ${[words.subject, words.change].filter(Boolean).join(', ')}`)
+export const changeText = ({ words }) => printable(words.change).replace(' -> ', ' → ')
+
+/** @param {ClusterEvent} event */
+const markText = (event) => `${kindName(event.kind)}: ${[printable(event.words.subject), changeText(event)].filter(Boolean).join(', ')}`
 
 /**
  * Returns a function that keeps the events on `charts` current. It returns at once, so a slow node delays no page.

@@ -272,6 +272,7 @@ function open() {
     if (!closed.aborted) load(true)
   }
   closed.addEventListener('abort', () => clearTimeout(timer))
+  if (!responds) onPulse()
   load()
 }
 

@@ -15,7 +15,11 @@ const NOTABLE = /(`[^`]+`|\bdocs\/(?:operating|reference|securing|using)\/[A-Z_]
  */
 export function connected(command) {
   const connects = /^purlin [a-z]/.test(command) && !LOCAL_COMMAND.test(command) && !/ (-b|--bootstrap)\b/.test(command)
-  return connects ? command + shellLine([[]]).slice('purlin'.length) : command
+  if (!connects) return command
+  // Options go before a `--` that is a word of its own, and not part of a quoted name.
+  const words = [...command.matchAll(/(?:'[^']*'|"[^"]*"|\\.|[^ ])+/g)]
+  const end = words.find(([word]) => word === '--')?.index ?? command.length + 1
+  return command.slice(0, end - 1) + shellLine([[]]).slice('purlin'.length) + command.slice(end - 1)
 }
 
 /**

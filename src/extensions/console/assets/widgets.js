@@ -136,7 +136,7 @@ export function table(rows, columns, view) {
   })
   const body = rows.map((row) => h('tr', {}, columns.map(({ title, class: kind, cell }) =>
     h('td', { class: kind, 'data-label': typeof title === 'string' && title !== '' && title }, cell(row)))))
-  const folds = columns.length > COLUMNS_ON_PHONES_MAX || columns.some((column) => column.class?.split(' ').includes('whole'))
+  const folds = columns.length > COLUMNS_ON_PHONES_MAX || columns.some((column) => /\b(whole|value)\b/.test(column.class ?? ''))
   return h('div', { class: folds ? 'scroll folding' : 'scroll' }, h('table', {}, h('thead', {}, h('tr', {}, head)), h('tbody', {}, body)))
 }
 

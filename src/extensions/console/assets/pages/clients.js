@@ -38,7 +38,7 @@ export function clientsPage(view) {
         client.group !== null && h('small', {}, 'Group ', groupLink(client.group))],
     },
     { title: 'User', cell: (client) => [name(client.user), h('small', {}, name(client.address))] },
-    { title: 'State', cell: presence },
+    { title: 'State', class: 'presence', cell: presence },
     bytesIn, bytesOut, requests, errors, throttled,
     quotaColumn(view),
   ]

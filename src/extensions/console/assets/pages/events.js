@@ -3,8 +3,8 @@
 /** @import { Child, ClusterEvent, Column, Events, Page, Tone, View } from '../types' */
 import { mayOnCluster, option } from '../caller.js'
 import { h, update } from '../dom.js'
-import { ago, counted, printable, sentence, time, withQuery } from '../format.js'
-import { Live, ROWS_DEFAULT, incompleteNotice, kindName, nameField } from '../inspection.js'
+import { ago, counted, sentence, time, withQuery } from '../format.js'
+import { Live, ROWS_DEFAULT, changeText, incompleteNotice, kindName, nameField } from '../inspection.js'
 import { prose } from '../prose.js'
 import { card, empty, muted, name, notice, passed, table, tag } from '../widgets.js'
 
@@ -43,10 +43,10 @@ function subjectCell({ kind, subject, words }) {
 const COLUMNS = [
   { title: 'Event', cell: (event) => tag(kindName(event.kind), TONES[event.kind] ?? ('user' in event.actor ? 'info' : 'plain')) },
   { title: 'Time', cell: (event) => [h('span', { class: 'figure', title: time(event.time) }, time(event.time).slice(0, 19)), h('small', {}, ago(event.time))] },
-  { title: 'Subject', cell: subjectCell },
-  { title: 'Change', class: 'wrap whole', cell: (event) => printable(event.words.change).replaceAll(' -> ', ' → ') },
+  { title: 'Subject', class: 'subject', cell: subjectCell },
+  { title: 'Change', class: 'wrap whole', cell: (event) => changeText(event) },
   {
-    title: 'By',
+    title: 'By', class: 'whole',
     cell: ({ actor, words }) => ('user' in actor
       ? [name(words.actor), actor.user.client_id && h('small', {}, 'with ', name(actor.user.client_id))]
       : muted(words.actor)),

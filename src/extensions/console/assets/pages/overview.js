@@ -23,11 +23,11 @@ const SUMMARIES = {
 
 /** The pages that tell more about a reason, by its code. @type {[RegExp, string, (reason: Reason) => string][]} */
 const LEADS = [
-  [/^(replica_slow|disk_slow|disk_hung|stalled|writes_stalled|memory_short)$/, 'Slow requests', () => '#/slow'],
-  [/^(connections_exhausted|memory_short)$/, 'Clients', () => '#/clients'],
-  [/^(disk_full|disk_crowded|disk_slow)$/, 'Top topics', () => '#/top'],
+  [/^(replica_slow|disk_slow|disk_hung|stalled|writes_stalled|memory_short)$/, 'See the slow requests', () => '#/slow'],
+  [/^(connections_exhausted|memory_short)$/, 'See the clients', () => '#/clients'],
+  [/^(disk_full|disk_crowded|disk_slow)$/, 'Busiest topics', () => '#/top'],
   [/^(node_down|node_fenced|node_replaced|fenced)$/, 'Events of this node', ({ node }) => withQuery('#/events', { node })],
-  [/^(no_controller|offline|under_replicated|possible_loss|records_lost|group_records_deleted)$/, 'Events', () => '#/events'],
+  [/^(no_controller|offline|under_replicated|possible_loss|records_lost|group_records_deleted)$/, 'Recent events', () => '#/events'],
 ]
 
 /** The problem of the replica map under which the partitions of these findings are. @type {Record<string, string>} */
@@ -73,14 +73,16 @@ function reasonList(reasons) {
   const isNew = (text) => !shown.has(text) && Boolean(shown.add(text))
   return h('ul', { class: 'reasons' }, byCure(reasons).map((group) => {
     const { next, command, topic } = group[0]
+    const [first, ...others] = group.map((reason) => prose(sentence(reason.message), listOf(reason)))
     const line = command && connected(command.replace('TOPIC', topic ?? 'TOPIC'))
     const leads = group.flatMap((reason) => LEADS.filter(([pattern]) => pattern.test(reason.code))
       .map(([, label, href]) => ({ label: label.replace('this node', `node ${reason.node}`), href: href(reason) })))
     const links = leads.filter(({ href }) => isNew(href)).map(({ label, href }) => h('a', { href }, label))
     return h('li', { class: ['bad', 'warn'].find((tone) => group.some((reason) => toneOfReason(reason) === tone)) ?? 'info' },
       h('div', {},
-        group.map((reason) => h('strong', {}, prose(sentence(reason.message), listOf(reason)))),
+        h('strong', {}, first),
         next && h('p', {}, prose(next)),
+        others.map((message) => h('div', { class: 'related' }, message)),
         links.length > 0 && h('p', { class: 'leads' }, links)),
       line && isNew(line) && commandLine(line))
   }))

@@ -85,7 +85,7 @@ function ranges(numbers) {
  */
 function topicCell({ topic, replicas, unreadable, unwritable, affected }, problem) {
   /** @type {(tone: string, label: string, numbers: number[]) => HTMLElement | false} */
-  const line = (tone, label, numbers) => numbers.length > 0 && h('small', { class: `problem ${tone}` }, `${label}: ${ranges(numbers)}`)
+  const line = (tone, label, numbers) => numbers.length > 0 && h('small', { class: `problem ${tone}` }, `${label}: ${numbers.length === 1 ? 'partition' : 'partitions'} ${ranges(numbers)}`)
   return [
     topicLink(topic), h('small', {}, counted(replicas[0]?.length ?? 0, 'partition')),
     line('bad', 'Unreadable', unreadable), line('warn', 'Not writable', unwritable), problem && affected && line('info', PROBLEMS[problem], affected),

@@ -57,7 +57,7 @@ export function topPage(view) {
   const live = new Live(view)
   const tabs = h('nav', { class: 'tabs', 'aria-label': 'Views' })
   const notices = h('div', { class: 'stack' })
-  const list = h('div')
+  const list = h('div', { class: 'dense' })
   const tools = [menu(view, 'last', 'Window', WINDOWS, WINDOW_DEFAULT), isByTopic && filter(view, 'topic', 'Topic'), live.button]
   const query = () => ({
     view: shown, ...passed(view, 'sort', 'limit'), last: view.query.get('last') ?? WINDOW_DEFAULT, topic: isByTopic ? view.query.get('topic') : null,
@@ -74,7 +74,7 @@ export function topPage(view) {
     /** @type {Column<TopRow>[]} */
     const columns = [
       { title: { topics: 'Topic', partitions: 'Partition', clients: 'Client', groups: 'Group' }[shown], cell: (row) => subject(row, hot.partitions, view) },
-      { title: 'Share', cell: (row) => h('span', { class: 'inline share' }, meter(share(row)), `${Math.round(100 * share(row))} %`) },
+      { title: 'Share', class: 'share', cell: (row) => h('span', { class: 'inline' }, meter(share(row)), `${Math.round(100 * share(row))} %`) },
       ...Object.values(RATE_COLUMNS),
     ]
     const quota = quotaColumn(view)
