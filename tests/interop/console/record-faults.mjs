@@ -90,6 +90,8 @@ async function pages() {
   })
 
   await step('the position after Older survives a reload', async () => {
+    await open('topics/wide/records')
+    await firstRowIs('entry 299')
     for (const first of [249, 199]) {
       await click('Older')
       await firstRowIs(`entry ${first}`)
@@ -175,6 +177,19 @@ async function searches() {
     await finds('late', { range: 'time', from: old - DAY_MS, until: old + DAY_MS }, ['0:4'])
     await finds('late', { range: 'time', from: today + 2, until: today + 7 }, inPartitionZero([2, 3, 5, 6]))
     await finds('late', { range: 'time', from: today + 3 }, inPartitionZero([3, 5, 6, 7, 8]))
+  })
+
+  await step('a search does not continue in a topic that was created again', async () => {
+    await search('burst', { text: 'entry' })
+    await shows('.pager', /^Paused at the limit/)
+    await cluster.run(['topic', 'delete', 'burst', '--yes'])
+    await create('burst', 1)
+    await cluster.produce('burst', numbered('entry', 10))
+    await click('Continue')
+    await shows('.notice', /deleted and created again.*Search again/)
+    assert.deepEqual(await rows(), [])
+    await click('Search')
+    await shows('.pager', /^Done10 matches/)
   })
 
   await step('Records and Search name the transaction that holds records back', async () => {

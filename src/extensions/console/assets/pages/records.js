@@ -270,9 +270,11 @@ class Browser {
     else this.view.set({ live: null })
   }
 
-  /** Has the next load read the page again, since an action may have added records. */
+  /** Returns to the first page and reads it again, since an action may have added records. */
   forget() {
-    if (!this.isLive) this.loadedFor = ''
+    if (this.isLive) return
+    this.loadedFor = ''
+    if (this.parameter('before') || this.parameter('after')) this.view.set(NO_CURSOR)
   }
 
   /**
