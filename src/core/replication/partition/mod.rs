@@ -503,16 +503,16 @@ impl Inner {
         self.effects.clear();
         rule(&mut self.replica, &mut self.effects);
         self.progress.mark(&self.replica, &*self.clock);
-        self.waiters.note_progress(&self.replica);
+        let noted_at = self.waiters.note_progress(&self.replica);
         match self.check_step(&self.effects) {
-            Ok(()) => self.apply_effects(),
+            Ok(()) => self.apply_effects(noted_at),
             Err(violation) => self.halt(&format!("assertion failed: {violation}")),
         }
     }
 
     /// Carries out the effects of the current step, and defers those that cannot run under the
-    /// lock.
-    fn apply_effects(&mut self) {
+    /// lock. `noted_at` is the time of the step, if the clock was read for it.
+    fn apply_effects(&mut self, noted_at: Option<tokio::time::Instant>) {
         let deferred = &mut self.deferred;
         deferred.commit_withheld |= self.replica.withheld().is_some();
         for effect in self.effects.drain(..) {
@@ -534,7 +534,8 @@ impl Inner {
                     // Consumers are woken first, so that a fetch that follows the acknowledgement
                     // finds the records.
                     self.changes.notify_watchers();
-                    self.waiters.finish_up_to(high_watermark, Outcome::of_commit(&self.replica));
+                    let outcome = Outcome::of_commit(&self.replica);
+                    self.waiters.finish_up_to(high_watermark, outcome, noted_at);
                     (deferred.wake, deferred.are_watchers_notified) = (true, true);
                 }
                 Effect::ProposeIsr(proposal) => deferred.isr = Some(Box::new(proposal)),

@@ -89,8 +89,8 @@ struct SlowestWrite {
 }
 
 impl SlowestWrite {
-    fn ending_now(row: usize, timeline: Timeline) -> Self {
-        Self { row, timeline, ended: Instant::now(), partition: Weak::new() }
+    fn new(row: usize, timeline: Timeline, ended: Instant) -> Self {
+        Self { row, timeline, ended, partition: Weak::new() }
     }
 }
 
@@ -103,13 +103,13 @@ impl Waiter {
     }
 
     /// Sets a row's outcome, and wakes the request after the last. It must be called once for each
-    /// row. A write that did not have to wait has no `timeline`.
-    pub(super) fn finish(&self, row: usize, outcome: Outcome, timeline: Option<Timeline>) {
+    /// row. If the write had to wait, `wait` has its timeline and the end of that wait.
+    pub(super) fn finish(&self, row: usize, outcome: Outcome, wait: Option<(Timeline, Instant)>) {
         let mut rows = self.rows.lock();
         rows.outcomes[row] = Some(outcome);
         rows.pending -= 1;
-        if let Some(timeline) = timeline.filter(|_| rows.pending == 0) {
-            rows.slowest = Some(SlowestWrite::ending_now(row, timeline));
+        if let Some((timeline, ended)) = wait.filter(|_| rows.pending == 0) {
+            rows.slowest = Some(SlowestWrite::new(row, timeline, ended));
         }
         let task = if rows.pending == 0 { rows.task.take() } else { None };
         drop(rows);
@@ -138,7 +138,7 @@ impl Waiter {
 
     /// Notes that the request has stopped waiting while `row` had no outcome.
     pub(super) fn give_up(&self, row: usize, timeline: Timeline) {
-        self.rows.lock().slowest = Some(SlowestWrite::ending_now(row, timeline));
+        self.rows.lock().slowest = Some(SlowestWrite::new(row, timeline, Instant::now()));
     }
 
     /// Remembers the partition of the slowest write, which `partition_of` finds by its row.
@@ -215,10 +215,11 @@ impl Waiters {
     }
 
     /// Notes which replicas have the waiting writes now. It runs after each transition of the
-    /// replica's state machine, before the commits of that transition are reported.
-    pub(super) fn note_progress(&mut self, replica: &State) {
+    /// replica's state machine, before the commits of that transition are reported. Returns the
+    /// time, if it had to read the clock.
+    pub(super) fn note_progress(&mut self, replica: &State) -> Option<Instant> {
         if self.0.is_empty() {
-            return;
+            return None;
         }
         let mut now = None;
         for (node, reached) in timeline::positions(replica) {
@@ -226,6 +227,7 @@ impl Waiters {
                 self.note_arrival(node, reached, || *now.get_or_insert_with(Instant::now));
             }
         }
+        now
     }
 
     /// Notes that `node` has had the writes below `reached` since the time `at`.
@@ -244,12 +246,18 @@ impl Waiters {
         }
     }
 
-    /// Ends the waits that need no more than `high_watermark`.
-    pub(super) fn finish_up_to(&mut self, high_watermark: Offset, outcome: Outcome) {
+    /// Ends the waits that need no more than `high_watermark`, at the time `now` if that is known.
+    pub(super) fn finish_up_to(
+        &mut self,
+        high_watermark: Offset,
+        outcome: Outcome,
+        mut now: Option<Instant>,
+    ) {
         while self.0.front().is_some_and(|first| first.needed <= high_watermark)
             && let Some(first) = self.0.pop_front()
         {
-            first.waiter.finish(first.row, outcome, Some(first.timeline));
+            let ended = *now.get_or_insert_with(Instant::now);
+            first.waiter.finish(first.row, outcome, Some((first.timeline, ended)));
         }
         if self.0.is_empty() {
             self.0.shrink_to(WAITER_SLOTS_KEPT);
@@ -258,7 +266,7 @@ impl Waiters {
 
     /// Ends every wait.
     pub(super) fn fail_all(&mut self, outcome: Outcome) {
-        self.finish_up_to(Offset(i64::MAX), outcome);
+        self.finish_up_to(Offset(i64::MAX), outcome, None);
     }
 
     #[cfg(test)]
