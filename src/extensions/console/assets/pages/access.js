@@ -28,8 +28,8 @@ export function usersPage(view) {
       update(list, pagedTable(view, users, [
         { title: 'User', cell: (user) => h('span', { class: 'inline' }, h('strong', {}, name(user.name)),
           user.super_user && tag('super user', 'info'), user.name === caller.info?.user && tag('you')) },
-        { title: 'Mechanisms', class: 'minor', cell: (user) => muted(user.mechanisms.join(', ')) },
-        { title: 'Groups', class: 'minor wrap', cell: (user) => h('span', { class: 'inline' },
+        { title: 'Mechanisms', cell: (user) => muted(user.mechanisms.join(', ')) },
+        { title: 'Groups', class: 'wrap', cell: (user) => h('span', { class: 'inline' },
           user.groups.map((group) => h('a', { href: withQuery('#/acls', { principal: `Group:${group}` }) }, name(group)))) },
         { title: 'ACLs', class: 'number', cell: (user) => [
           h('a', { href: withQuery('#/acls', { principal: `User:${user.name}` }) }, count(user.acls + user.inherited_acls)),

@@ -61,7 +61,7 @@ function configTable(view, configs, edit) {
   shown.sort((a, b) => Number(hasDefault(a)) - Number(hasDefault(b)))
   if (shown.length === 0) return empty(search ? 'Nothing matches the search' : 'Every config has its default')
   return table(shown, [
-    { title: 'Config', class: 'wrap', cell: (one) => [h('strong', { class: 'mono' }, one.name), h('small', { class: 'minor' }, one.documentation)] },
+    { title: 'Config', class: 'wrap', cell: (one) => [h('strong', { class: 'mono' }, one.name), h('small', {}, one.documentation)] },
     { title: 'Value', class: 'value', cell: valueCell },
     { title: 'Source', class: 'value', cell: sourceCell },
     ...(edit ? [{ title: '', class: 'buttons', cell: edit }] : []),
