@@ -182,6 +182,11 @@ impl GroupTable {
             }
         }
         for owned in group.owned(topics) {
+            // A member that waits for a rebalance cannot read, so that time is not its own.
+            let views = group.member_views(Some(owned.member.as_str()));
+            if views.iter().any(|member| member.is_waiting) {
+                continue;
+            }
             for &index in &owned.partitions {
                 if let Some((_, owner)) = places.get_mut(&PartitionId::new(owned.topic.id, index)) {
                     *owner = Some(owned.member.clone());

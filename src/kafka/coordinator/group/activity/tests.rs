@@ -23,13 +23,15 @@ struct Watched {
     member: (Str, i32),
     /// The end of every partition's log.
     end: i64,
+    /// Whether an open transaction holds all records back.
+    is_held: bool,
 }
 
 impl Watched {
     fn empty(end: i64) -> Self {
         let mut script = Script::default();
         let topic = script.create_topic("t", 2);
-        Self { script, topic, member: (Str::EMPTY, -1), end }
+        Self { script, topic, member: (Str::EMPTY, -1), end, is_held: false }
     }
 
     /// A consumer group whose one member owns both partitions.
@@ -114,7 +116,7 @@ impl Watched {
         let mut waiting = BTreeMap::new();
         for partition in [0, 1].map(PartitionIndex) {
             let id = PartitionId::new(self.topic, partition);
-            waiting.extend((0..self.end).map(|offset| ((id, Offset(offset)), false)));
+            waiting.extend((0..self.end).map(|offset| ((id, Offset(offset)), self.is_held)));
         }
         let now = self.script.now();
         let Script { groups, topics, .. } = &mut self.script;
@@ -252,6 +254,19 @@ fn a_wait_begins_with_the_record_and_ends_with_a_commit() {
     assert!(group.is_stalled(), "committing the same offset is no progress");
     group.commit(0, 11);
     assert!(!group.is_stalled());
+}
+
+#[test]
+fn a_member_is_not_blamed_for_the_time_that_a_transaction_took() {
+    let mut group = Watched::consumer(100);
+    group.commit(0, 1);
+    group.is_held = true;
+    group.pass(300);
+    group.is_held = false;
+    group.pass(20);
+    assert!(!group.is_stalled());
+    group.pass(10);
+    assert!(group.is_stalled());
 }
 
 #[test]

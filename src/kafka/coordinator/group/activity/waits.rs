@@ -64,8 +64,9 @@ impl Waits {
         if let Some(old) = earlier.0.get(&key).filter(|old| old.place.owner == place.owner) {
             last_wait_ms = old.last_wait_ms;
             match old.since_ms {
+                // The time for which a transaction held the record back is not the consumer's.
+                Some(_) if old.place.is_held == Some(true) && place.is_held != Some(true) => {}
                 Some(old_since_ms) if old.place.offset == place.offset => since_ms = old_since_ms,
-                // A wait for a transaction says nothing about how often the consumer commits.
                 Some(old_since_ms) if old.place.is_held == Some(false) => {
                     last_wait_ms = now_ms - old_since_ms;
                 }
