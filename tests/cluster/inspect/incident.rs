@@ -55,8 +55,8 @@ fn each_cause_is_named_a_minute_later() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let _transaction = runtime.block_on(async {
         let client = native::connect(&cluster.bootstrap(), LIMIT).await;
-        let options =
-            TransactionOptions { timeout_ms: 600_000, ..TransactionOptions::new("billing") };
+        let mut options = TransactionOptions::new("billing");
+        options.timeout_ms = 600_000;
         let mut producer = TransactionalProducer::init(client, options).await.unwrap();
         producer.begin().await.unwrap();
         producer.send(ProducerRecord::new("ledger".into(), b"open".to_vec())).await.unwrap();
