@@ -63,6 +63,7 @@ const MANUAL: &[(&str, &[u8])] = assets![
     "manual/operating/CONFIGURATION.md",
     "manual/operating/CONSUMER_LAG.md",
     "manual/operating/CONTAINERS.md",
+    "manual/operating/INSPECTING.md",
     "manual/operating/INSTALL.md",
     "manual/operating/MIRRORS.md",
     "manual/operating/MONITORING.md",

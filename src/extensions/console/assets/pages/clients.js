@@ -12,7 +12,7 @@ const WINDOW_DEFAULT = '5m'
 
 /** @param {Client} client */
 function presence({ connections, connected_at: since, left_at: left, nodes }) {
-  const where = `${nodes.length === 1 ? 'node' : 'nodes'} ${nodes.join(', ')}`
+  const where = [nodes.length === 1 ? 'node' : 'nodes', nodes.join(',\u00a0')].join('\u00a0')
   if (left !== null) {
     return [h('span', { class: 'status plain', title: time(left) }, `Left ${ago(left)}`), h('small', {}, `after ${duration(left - since)}, on ${where}`)]
   }

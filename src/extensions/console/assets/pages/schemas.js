@@ -38,7 +38,7 @@ export function subjectsPage(view) {
         { title: 'Subject', cell: title },
         { title: 'Format', cell: (one) => (one.format ? formatName(one.format) : UNKNOWN) },
         { title: 'Version', class: 'number', cell: (one) => one.version ?? UNKNOWN },
-        { title: 'Id', class: 'number minor', cell: (one) => one.id ?? UNKNOWN },
+        { title: 'Id', class: 'number', cell: (one) => one.id ?? UNKNOWN },
       ], none))
     },
   }
