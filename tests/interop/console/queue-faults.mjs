@@ -95,6 +95,10 @@ async function deadLetters() {
     await page.goto('about:blank')
     await cluster.kill(1)
     await cluster.startNode(1, PLAIN)
+    // No leader has loaded the group yet, but its first page already has the stored partition.
+    await open('share-group?id=workers')
+    await shows('.stat', /^Backlog/)
+    assert.match(await main.locator('.stat').first().textContent(), /records in 1 partition$/)
     await lettersWait(107)
     await lookNarrow('queue-list', 'td:last-child')
   })

@@ -19,15 +19,46 @@ use futures::future::join_all;
 use purlin_admin_api::queues::{ClusterQueues, QueueFigures};
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use purlin_base::types::NodeId;
-use purlin_client_core::admin::GroupListing;
+use purlin_client_core::admin::{GroupListing, ShareOffset, TopicPartition};
 use purlin_client_core::redrive::is_own_group;
 use purlin_security::access::{Operation, Resource};
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How many groups of a list have their dead letters counted at a time.
-const COUNTS_MAX: usize = 8;
+/// How many groups of a list have their stored state read at a time.
+const LOOKUPS_MAX: usize = 8;
+
+/// What the cluster stores about a group. The commands show the same, and unlike the leaders'
+/// figures it survives their restarts.
+#[derive(Default)]
+struct Stored {
+    letters: Count,
+    /// The partitions in which the group has started, and which the caller may see.
+    offsets: BTreeMap<TopicPartition, ShareOffset>,
+}
+
+impl Stored {
+    async fn of(call: &Call<'_>, session: &Session, group: &str) -> Self {
+        let (letters, offsets) = tokio::join!(
+            dead_letters::count(call, session, group),
+            fan_out::within_node_timeout(session.admin.share_offsets(group)),
+        );
+        let mut offsets = offsets.unwrap_or_default();
+        offsets.retain(|(topic, _), offset| {
+            offset.start.is_some() && call.permissions.can_see_topic(topic)
+        });
+        Self { letters, offsets }
+    }
+
+    /// Keeps only the partitions for which no leader has figures, because it has not loaded them
+    /// yet or does not respond.
+    fn keep_unreported(&mut self, reported: &[&QueueFigures]) {
+        for figures in reported {
+            self.offsets.remove(&(figures.topic.clone(), figures.partition));
+        }
+    }
+}
 
 /// The partitions of each group, in the topics that the caller may see.
 fn by_group<'a>(
@@ -59,24 +90,30 @@ fn oldest_age_ms(partitions: &[&QueueFigures]) -> Option<u64> {
     partitions.iter().filter_map(|partition| partition.oldest_age_ms).max()
 }
 
-/// A group's row. Its figures are null while no leader reports any.
+/// A group's row. Its figures are null while no leader reports any, except for the backlog of the
+/// partitions that are left in `stored`.
 fn summary(
     group: &GroupListing,
     members: Option<usize>,
     partitions: &[&QueueFigures],
-    letters: &Count,
+    stored: &Stored,
 ) -> Value {
     let sum = |figure: fn(&QueueFigures) -> u64| {
         (!partitions.is_empty())
             .then(|| partitions.iter().map(|partition| figure(partition)).sum::<u64>())
     };
+    let mut topics: BTreeSet<&String> =
+        stored.offsets.keys().map(|(topic, _)| topic).collect_tree();
+    topics.extend(partitions.iter().map(|partition| &partition.topic));
+    let unreported: Option<i64> = stored.offsets.values().map(|offset| offset.lag).sum();
+    let total = unreported.map(|lag| backlog(partitions) + lag.unsigned_abs());
     let mut row = json!({
         "id": group.group,
         "state": group.state,
         "coordinator": group.coordinator,
         "members": members,
-        "topics": partitions.iter().map(|partition| &partition.topic).collect_tree::<BTreeSet<_>>(),
-        "backlog": sum(|partition| partition.backlog),
+        "topics": topics,
+        "backlog": total.filter(|_| !topics.is_empty()),
         "in_flight": sum(|partition| partition.in_flight),
         "backing_off": sum(|partition| partition.backing_off),
         "delayed": sum(|partition| partition.waits.delayed),
@@ -90,26 +127,27 @@ fn summary(
         "dead_letters": sum(|partition| partition.dead_letters),
         "problem": partitions.iter().find_map(|partition| partition.problem.as_ref()),
     });
-    if let (Value::Object(fields), Value::Object(added)) = (&mut row, json!(letters)) {
+    if let (Value::Object(fields), Value::Object(added)) = (&mut row, json!(stored.letters)) {
         fields.extend(added);
     }
     row
 }
 
-/// Counts the dead letters of each group. The groups for which no time is left have no count.
-async fn count_letters(call: &Call<'_>, session: &Session, groups: &[GroupListing]) -> Vec<Count> {
-    let mut counts = Vec::from_iter(groups.iter().map(|_| Count::late()));
+/// Reads the stored state of each group. That of the groups for which no time is left is unknown.
+async fn stored_of(call: &Call<'_>, session: &Session, groups: &[GroupListing]) -> Vec<Stored> {
+    let mut all = Vec::new();
     let mut calls = Vec::new();
     for (index, listed_group) in groups.iter().enumerate() {
-        let count = dead_letters::count(call, session, &listed_group.group);
-        calls.push(Box::pin(async move { (index, count.await) }));
+        all.push(Stored { letters: Count::late(), offsets: BTreeMap::new() });
+        let lookup = Stored::of(call, session, &listed_group.group);
+        calls.push(Box::pin(async move { (index, lookup.await) }));
     }
     let deadline = tokio::time::Instant::now() + 2 * fan_out::NODE_WAIT;
-    let mut results = futures::stream::iter(calls).buffer_unordered(COUNTS_MAX);
-    while let Ok(Some((index, count))) = tokio::time::timeout_at(deadline, results.next()).await {
-        counts[index] = count;
+    let mut results = futures::stream::iter(calls).buffer_unordered(LOOKUPS_MAX);
+    while let Ok(Some((index, stored))) = tokio::time::timeout_at(deadline, results.next()).await {
+        all[index] = stored;
     }
-    counts
+    all
 }
 
 /// Merges the nodes that did not respond. `coordinators` failed to list their groups, and `queues`
@@ -151,13 +189,62 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
     let members =
         page.items.iter().map(|listed_group| groups::member_count(&session, listed_group, topic));
     let members = join_all(members);
-    let (members, letters) = tokio::join!(members, count_letters(call, &session, &page.items));
-    let mut details = members.into_iter().zip(letters);
+    let (members, stored) = tokio::join!(members, stored_of(call, &session, &page.items));
+    let mut details = members.into_iter().zip(stored);
     let page = page.map(|listed_group| {
-        let (members, letters) = details.next().unwrap_or_default();
-        summary(&listed_group, members, figures_of(&listed_group), &letters)
+        let (members, mut stored) = details.next().unwrap_or_default();
+        stored.offsets.retain(|(name, _), _| topic.is_none_or(|topic| topic == name));
+        stored.keep_unreported(figures_of(&listed_group));
+        summary(&listed_group, members, figures_of(&listed_group), &stored)
     });
     to_json(&json!({ "groups": page, "missing_nodes": missing_nodes(missing, &queues) }))
+}
+
+/// One partition on a group's page.
+enum Row<'a> {
+    Reported(&'a QueueFigures),
+    /// No leader has figures, so only the stored start offset and the lag are known.
+    Stored(&'a TopicPartition, ShareOffset),
+}
+
+impl Row<'_> {
+    fn to_json(&self) -> Value {
+        let figures = match self {
+            Self::Reported(figures) => Some(*figures),
+            Self::Stored(..) => None,
+        };
+        let figure = |of: fn(&QueueFigures) -> u64| figures.map(of);
+        let mut row = json!({
+            "leader": figures.map(|known| known.leader),
+            "in_flight": figure(|known| known.in_flight),
+            "backing_off": figure(|known| known.backing_off),
+            "delayed": figure(|known| known.waits.delayed),
+            "behind_key": figure(|known| known.waits.behind_key),
+            "expired": figure(|known| known.waits.expired),
+            "retention_risk": figures.and_then(|known| known.waits.retention_risk.as_ref()),
+            "dead_letters_waiting": figure(|known| known.dead_letters_waiting),
+            "oldest_age_ms": figures.and_then(|known| known.oldest_age_ms),
+            "accepted": figure(|known| known.accepted),
+            "redeliveries": figure(|known| known.redeliveries),
+            "dead_letters": figure(|known| known.dead_letters),
+            "problem": figures.and_then(|known| known.problem.as_ref()),
+        });
+        match self {
+            Self::Reported(known) => {
+                row["topic"] = json!(known.topic);
+                row["partition"] = json!(known.partition);
+                row["start_offset"] = json!(known.start_offset);
+                row["backlog"] = json!(known.backlog);
+            }
+            Self::Stored(place, offset) => {
+                row["topic"] = json!(place.0);
+                row["partition"] = json!(place.1);
+                row["start_offset"] = json!(offset.start.map(|start| start.0));
+                row["backlog"] = json!(offset.lag);
+            }
+        }
+        row
+    }
 }
 
 /// Serves one share group's totals, configs and members, and one page of its partitions.
@@ -180,35 +267,19 @@ pub(super) async fn show(call: &Call<'_>) -> Result<String, Error> {
         let overrides = all.into_iter().filter(|entry| entry.source == "group");
         overrides.map(|entry| (entry.name, entry.value)).collect_tree::<BTreeMap<_, _>>()
     });
-    let letters = dead_letters::count(call, &session, id).await;
+    let mut stored = Stored::of(call, &session, id).await;
     let mut partitions = by_group(call, &queues, None).remove(id).unwrap_or_default();
-    let group = summary(&listed, Some(info.members.len()), &partitions, &letters);
+    stored.keep_unreported(&partitions);
+    let group = summary(&listed, Some(info.members.len()), &partitions, &stored);
     match sort {
         "backlog" => partitions.sort_dyn_by_key(|partition| Reverse(partition.backlog)),
         "age" => partitions.sort_dyn_by_key(|partition| Reverse(partition.oldest_age_ms)),
         _ => {}
     }
-    let partitions = params.page(partitions)?.map(|partition| {
-        json!({
-            "topic": partition.topic,
-            "partition": partition.partition,
-            "leader": partition.leader,
-            "start_offset": partition.start_offset,
-            "backlog": partition.backlog,
-            "in_flight": partition.in_flight,
-            "backing_off": partition.backing_off,
-            "delayed": partition.waits.delayed,
-            "behind_key": partition.waits.behind_key,
-            "expired": partition.waits.expired,
-            "retention_risk": partition.waits.retention_risk,
-            "dead_letters_waiting": partition.dead_letters_waiting,
-            "oldest_age_ms": partition.oldest_age_ms,
-            "accepted": partition.accepted,
-            "redeliveries": partition.redeliveries,
-            "dead_letters": partition.dead_letters,
-            "problem": partition.problem,
-        })
-    });
+    let reported = partitions.into_iter().map(Row::Reported);
+    let unreported = stored.offsets.iter().map(|(place, offset)| Row::Stored(place, *offset));
+    let rows: Vec<Row<'_>> = reported.chain(unreported).collect();
+    let partitions = params.page(rows)?.map(|row| row.to_json());
     let members = info.members.iter().map(|member| {
         let visible =
             member.partitions.iter().filter(|(topic, _)| call.permissions.can_see_topic(topic));

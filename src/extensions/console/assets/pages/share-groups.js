@@ -114,7 +114,9 @@ async function letterCard(view, group) {
 function letterStat(group) {
   const { dead_letter_topic: topic, dead_letters_unknown: reason, dead_letters_to_redrive: total } = group
   const note = reason ?? (topic === null ? 'no dead-letter topic is set' : ['to redrive, in ', topicLink(topic)])
-  return stat('Dead letters', letterCount(group), note, total ? 'warn' : 'plain')
+  const element = stat('Dead letters', letterCount(group), note, total ? 'warn' : 'plain')
+  element.style.gridColumn = '1 / -1'
+  return element
 }
 
 /**
@@ -169,7 +171,7 @@ export function shareGroupPage(view) {
       Boolean(group.expired) && notice('warn', `Retention or DeleteRecords removed ${counted(group.expired ?? 0, 'unfinished record')}.`))
       update(stats,
         stat('Backlog', count(group.backlog), `records in ${counted(partitions.total, 'partition')}`),
-        stat('In flight', count(group.in_flight), `${count(group.backing_off)} waiting for a retry, ${count(group.delayed)} for their time, ${count(group.behind_key)} for their key`),
+        stat('In flight', count(group.in_flight), group.in_flight === null ? 'no leader reports this yet' : `${count(group.backing_off)} waiting for a retry, ${count(group.delayed)} for their time, ${count(group.behind_key)} for their key`),
         stat('Oldest record', duration(group.oldest_age_ms), group.backlog === 0 ? 'all are finished' : 'not yet finished'),
         stat('Redeliveries', count(group.redeliveries), 'since each leader took over'),
         letterStat(group))

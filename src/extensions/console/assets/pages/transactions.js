@@ -175,7 +175,7 @@ export function transactionPage(view) {
         stat('State', status(one.state), `node ${one.coordinator} coordinates it`),
         one.open_ms === null ? stat('Last started', ago(one.started_ms), timeout) : stat('Open for', duration(one.open_ms), timeout),
         stat('Partitions', count(one.partitions.total), `in ${counted(one.topics, 'topic')}`),
-        stat('Held back', count(one.held_offsets), one.held_offsets === null ? 'needs Read on each topic, and each leader' : 'offsets, from read_committed consumers'))
+        stat('Held back', count(one.held_offsets), one.held_offsets === null ? 'needs Read on each topic, and each leader' : 'offsets that consumers wait for'))
       update(list, pagedTable(view, one.partitions, [
         { title: 'Topic', cell: (row) => topicLink(row.topic) },
         { title: 'Partition', class: 'number', cell: (row) => row.partition },
