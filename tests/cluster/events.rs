@@ -269,7 +269,11 @@ fn the_history_explains_a_failover_and_outlives_the_node_that_wrote_it() {
     cluster.wait_in_sync(LIMIT);
     let moved = shell.run("purlin quorum move-controller");
     let by_user = wait_for(&shell, "--kind controller_changed --user ANONYMOUS", 1);
-    assert_eq!(by_user.len(), 1, "{moved}");
+    let changes = events(&shell, "--kind controller_changed");
+    let is_same_move = |event: &&Event| {
+        event.time.0.abs_diff(by_user[0].time.0) < 300 && event.to == by_user[0].to
+    };
+    assert_eq!(changes.iter().filter(is_same_move).count(), 1, "{moved}: {changes:#?}");
     let leaving = eventually("a controller", || cluster.controller());
     assert!(cluster.node(leaving).terminate().success());
     let shell = Shell::new(&cluster.bootstrap_without(&[leaving]));

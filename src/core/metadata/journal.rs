@@ -26,6 +26,8 @@ const QUEUED_MAX: usize = 1_000;
 const BATCH_MAX: usize = 200;
 /// An event that has been queued for this many milliseconds is reported as missing.
 const OVERDUE_MS: i64 = 2_000;
+/// An election within this many milliseconds of a controller's announcement is its handover.
+const HANDOVER_MS_MAX: i64 = 3_000;
 
 tokio::task_local! {
     static CAUSE: Cause;
@@ -57,8 +59,8 @@ pub(crate) struct Journal {
     queue: Mutex<Queue>,
     /// Signals that the queue has got an event.
     queued: Notify,
-    /// The last term whose controller announced that it gives up its role.
-    released_term: Mutex<Option<u64>>,
+    /// The last controller to announce that it gives up its role, and the monotonic time of that.
+    last_release: Mutex<Option<(NodeId, i64)>>,
 }
 
 #[derive(Debug, Default)]
@@ -76,7 +78,7 @@ impl Journal {
             publisher,
             queue: Mutex::default(),
             queued: Notify::new(),
-            released_term: Mutex::default(),
+            last_release: Mutex::default(),
         }
     }
 
@@ -129,9 +131,9 @@ impl Journal {
         queue.waiting.iter().filter(is_overdue).count() as u64 + queue.dropped
     }
 
-    /// Notes that the controller of `term` gives up its role.
-    pub(crate) fn note_release(&self, term: u64) {
-        *self.released_term.lock() = Some(term);
+    /// Notes that a controller gives up its role.
+    pub(crate) fn note_release(&self, controller: NodeId) {
+        *self.last_release.lock() = Some((controller, self.clock.monotonic_ms()));
     }
 
     /// Records that this node, as the controller, has handed its role to `successor`.
@@ -140,10 +142,13 @@ impl Journal {
         self.record(cause, controller_change(Some(self.node_id), successor));
     }
 
-    /// Records that this node is the controller of `term`. A predecessor that handed over its role
+    /// Records that this node has become the controller. A predecessor that handed over its role
     /// records that itself, because only it knows why.
-    pub(crate) fn record_election(&self, term: u64, predecessor: Option<NodeId>) {
-        if self.released_term.lock().is_some_and(|released| released + 1 == term) {
+    pub(crate) fn record_election(&self, predecessor: Option<NodeId>) {
+        let release = self.last_release.lock().take();
+        if release.is_some_and(|(node, at_ms)| {
+            predecessor == Some(node) && self.clock.monotonic_ms() - at_ms < HANDOVER_MS_MAX
+        }) {
             return;
         }
         let cause = match predecessor {
@@ -218,6 +223,17 @@ mod tests {
         journal.confirm(batch.len());
         assert_eq!(journal.next_batch().await[0].draft, deleted_group(BATCH_MAX));
         assert_eq!(journal.unrecorded(), (QUEUED_MAX + 5 - BATCH_MAX) as u64);
+    }
+
+    #[test]
+    fn a_successor_records_its_election_only_if_the_role_was_not_handed_to_it() {
+        let journal = journal(MetadataVersion::LATEST);
+        let queued_after_election = |released: i32| {
+            journal.note_release(NodeId(released));
+            journal.record_election(Some(NodeId(2)));
+            journal.queue.lock().waiting.len()
+        };
+        assert_eq!([queued_after_election(2), queued_after_election(3)], [0, 1]);
     }
 
     #[test]

@@ -177,7 +177,7 @@ impl EventLoop {
         let postponed = AbortOnDrop(spawn::spawn("postponed moves", postponed));
         let mut changes = self.proposer.publisher.subscribe();
         let Some((image, _)) = changes.next().await else { return StopReason::EngineStopped };
-        let mut term_state = TermState::new(self, term, &image);
+        let mut term_state = TermState::new(self, &image);
         self.has_been_controller = true;
         let mut ticks = coalesced_timer::interval(Duration::from_millis(self.options.heartbeat_ms));
         // `disconnections` is `None` if this node has no network to other nodes. It then gets no
@@ -294,7 +294,7 @@ fn broker_view(broker: &Broker, image: &Image) -> BrokerView {
 }
 
 impl TermState {
-    fn new(event_loop: &EventLoop, term: u64, image: &Arc<Image>) -> Self {
+    fn new(event_loop: &EventLoop, image: &Arc<Image>) -> Self {
         let options = &event_loop.options;
         let config = LivenessConfig {
             session_ms: options.session_timeout_ms,
@@ -302,7 +302,7 @@ impl TermState {
             repeat_ms: CONTROL_CALL_MS_MAX,
         };
         let predecessor = event_loop.contacts.take_predecessor();
-        event_loop.proposer.journal.record_election(term, predecessor.map(|(node, _)| node));
+        event_loop.proposer.journal.record_election(predecessor.map(|(node, _)| node));
         let is_after_outage = predecessor.is_none() && !event_loop.has_been_controller;
         let mut this = Self {
             proposer: Arc::clone(&event_loop.proposer),

@@ -6,7 +6,7 @@
 use super::super::controller::proposer::Proposer;
 use super::super::messages::consensus::History;
 use super::super::peers::Peers;
-use super::super::raft::{Contacts, Voter};
+use super::super::raft::{Contacts, Voter, node_id};
 use super::super::session_lease::confirmation_age_ms_max;
 use super::super::state::handover::preparation::{HandoverRequest, Readiness};
 use super::super::state::proposal::Extension;
@@ -237,9 +237,7 @@ impl Service {
             }
             // The controller announces that it gives up its role.
             ControlCall::Release(release) => {
-                self.proposer
-                    .journal
-                    .note_release(self.proposer.raft.roles().vote.leader_id().term);
+                self.proposer.journal.note_release(node_id(release.leader.leader_id.node_id));
                 self.voter.note_release(release);
                 Ok(ControlResponse::ReleaseNoted)
             }

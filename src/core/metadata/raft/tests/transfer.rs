@@ -60,7 +60,8 @@ async fn the_role_moves_within_a_lease_and_no_broker_is_fenced() {
     assert!(began.elapsed() < RaftTiming::default().lease(), "{:?}", began.elapsed());
     sleep(Duration::from_secs(5)).await;
     assert_eq!(group.controller().await, to);
-    assert_eq!(member.image().applied_count(), entries + 1, "only the new leader's first entry");
+    let written = member.image().applied_count() - entries;
+    assert_eq!(written, 2, "only the new leader's first entry, and one event for the move");
 
     let outcome = order(&group, to, None).await;
     let next = group.controller().await;

@@ -75,8 +75,8 @@ impl Script {
 
     /// Records `count` events of one kind, as a node's queue does.
     fn flood(&mut self, kind: &str, count: usize, detail: &str) {
-        for number in 0..count {
-            let draft = Draft::new(kind, SubjectKind::Topic, format!("{}-{number}", self.index));
+        for _ in 0..count {
+            let draft = Draft::new(kind, SubjectKind::Topic, self.index);
             self.extend(Extension::RecordEvents(vec![occurrence(draft.detail(detail))]));
         }
     }
@@ -305,9 +305,12 @@ fn a_storm_discards_only_events_of_its_own_class() {
 #[test]
 fn long_texts_are_cut_and_count_against_the_bytes_of_their_class() {
     let mut script = cluster();
+    // The names of the subjects, and so the events, are all of one length.
+    script.index = 1_000;
     script.flood(kind::OFFSETS_RESET, 1_000, &"é".repeat(5_000));
     let events = script.page(&everything()).events;
-    assert!((900..1_000).contains(&events.len()), "{}", events.len());
+    let bytes = codec::encoded_bytes(script.state.history().after(0)[0].1);
+    assert_eq!(events.len(), 512_000 / bytes);
     let detail = events[0].detail.as_deref().expect("set");
     assert!(detail.len() <= 512 && detail.ends_with("é…"), "{detail}");
 }

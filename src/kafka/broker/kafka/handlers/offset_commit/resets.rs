@@ -4,6 +4,7 @@ use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
 use crate::kafka::events::{self, Evidence, OffsetChange, Position, Scrutiny};
 use crate::kafka::handlers::groups;
+use purlin_admin_api::tags::POSITION_TAG;
 use purlin_base::protocol::Str;
 use purlin_base::protocol::messages::offset_commit::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic,
@@ -71,7 +72,11 @@ impl PossibleReset {
         let has_leader_epochs = commit.topics.iter().any(|topic| {
             topic.partitions.iter().any(|row| row.committed_leader_epoch >= LeaderEpoch::ZERO)
         });
-        let scrutiny = call.conduct.scrutiny(call.client_id.as_deref(), group, has_leader_epochs);
+        // Purlin's own tools mark their resets.
+        let scrutiny = match commit.unknown_tagged_fields.get(POSITION_TAG) {
+            Some(_) => Scrutiny::Always,
+            None => call.conduct.scrutiny(call.client_id.as_deref(), group, has_leader_epochs),
+        };
         if scrutiny == Scrutiny::Never {
             return None;
         }
