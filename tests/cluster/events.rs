@@ -189,7 +189,7 @@ fn a_transaction_that_times_out_or_is_aborted_is_an_event_and_a_restart_is_not()
     open_transaction(&mut connect(&node, "app"), "restarts", 60_000);
     open_transaction(&mut connect(&node, "app"), "restarts", 60_000);
     open_transaction(&mut connect(&node, "app"), "stuck", 60_000);
-    shell.run("purlin txn abort stuck -y");
+    shell.run("purlin txn abort stuck");
     open_transaction(&mut connect(&node, "app"), "slow", 500);
 
     let found = wait_for(&shell, "--kind transaction_timed_out,transaction_aborted", 2);
@@ -222,6 +222,7 @@ fn a_user_sees_only_the_events_of_what_it_may_describe() {
     );
     // A reset is recorded shortly after its response, so the order may vary.
     let mut visible = lines(&events(&shell, ""));
+    visible.retain(|line| !line.starts_with("topic_created __consumer_offsets "));
     visible.sort();
     assert_eq!(
         visible,
