@@ -62,6 +62,7 @@ const DEPENDENCIES: &[(&str, &str)] = &[
         "base::types base::protocol client_core schema records::typed records::spelling records::time",
     ),
     ("records::jq", "base::types base::env base::protocol client_core schema records::typed"),
+    ("records::search", "base::types base::protocol client_core records::typed"),
 ];
 
 /// The crates in which each top module needs a row, so that a new one gets a place in the order.
