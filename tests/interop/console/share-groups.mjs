@@ -30,7 +30,7 @@ export async function shareGroups() {
     assert.match(await runShownCommand(), /jobs/)
 
     await click('Share groups', 'link')
-    await showsRow(MARKUP.group, 'Empty', 'jobs', /min2$/)
+    await showsRow(MARKUP.group, 'Empty', 'jobs', /min( \d+ s)?2$/)
     await click('Backlog')
     await shows('tbody tr:first-child', 'mailers')
     await look('share-groups')
