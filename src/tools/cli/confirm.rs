@@ -6,7 +6,6 @@ use purlin_client_core::admin::{Admin, ConfigChange, Resource};
 use purlin_terminal::failure::Failure;
 use purlin_terminal::output::printable;
 use purlin_terminal::progress::note;
-use rustix::process::{Pid, getpgid, getpid, getppid};
 use std::io::{self, BufRead as _, IsTerminal as _, Read as _, Write as _};
 
 /// The most bytes that are read of the user's answer.
@@ -21,18 +20,8 @@ pub(super) fn is_stderr_terminal() -> bool {
 /// Whether a person typed this command. An interactive shell gives each command a process group of its
 /// own, while the commands of a script share the script's, also on a terminal.
 pub(super) fn is_run_interactively() -> bool {
-    getppid().is_none_or(|parent| process_group(parent) != process_group(getpid()))
-}
-
-/// The id of a process's group. On Linux it is 0 if the group's leader is outside this PID
-/// namespace, as in some sandboxes. rustix must not be given that value, so it is read from /proc.
-fn process_group(process: Pid) -> Option<i32> {
-    if !cfg!(target_os = "linux") {
-        return getpgid(Some(process)).ok().map(|group| group.as_raw_nonzero().get());
-    }
-    let stat = std::fs::read_to_string(format!("/proc/{}/stat", process.as_raw_nonzero())).ok()?;
-    // The program's name, which may hold any character, is followed by the state, parent and group.
-    stat.rsplit_once(')')?.1.split_whitespace().nth(2)?.parse().ok()
+    use rustix::process::{getpgid, getpgrp, getppid};
+    getppid().is_none_or(|parent| getpgid(Some(parent)) != Ok(getpgrp()))
 }
 
 /// Prints the fixed warning text of a risky change, if stderr is a terminal.

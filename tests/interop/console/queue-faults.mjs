@@ -8,6 +8,8 @@ import { join } from 'node:path'
 import { click, cluster, logIn, look, lookNarrow, main, open, page, replaceCluster, runShownCommand, shows, showsRow, step } from './browser.mjs'
 import { MARKUP } from './cluster.mjs'
 
+const DELETE_TOPICS = 20
+const ADD_PARTITIONS_TO_TXN = 24
 const PASSWORD = 'a password'
 const SMALL = ['offsets.topic', 'transaction.state.log', 'share.coordinator.state.topic'].map((topic) => `--set=${topic}.num.partitions=1`)
 const PLAIN = [...SMALL, '--set=purlin.console.actions.enable=true']
@@ -51,20 +53,26 @@ async function openTransaction(id, topic) {
   return producer
 }
 
-/** Adds partitions to an open transaction, as a client does that writes to several topics: AddPartitionsToTxn, version 0. */
-async function addPartitions(id, topics, partitions) {
-  const { producer_id: producer, producer_epoch: epoch } = JSON.parse(await cluster.run(['txn', 'describe', id, '-o', 'json']))
-  const int = (bytes, value) => Buffer.from(BigInt(value).toString(16).padStart(2 * bytes, '0'), 'hex')
-  const text = (value) => [int(2, Buffer.byteLength(value)), Buffer.from(value)]
-  const list = (items) => [int(4, items.length), items]
-  const rows = topics.map((topic) => [text(topic), list(partitions.map((partition) => int(4, partition)))])
-  const request = Buffer.concat([int(2, 24), int(2, 0), int(4, 1), text('test'), text(id), int(8, producer), int(2, epoch), list(rows)].flat(Infinity))
+const int = (bytes, value) => Buffer.from(BigInt(value).toString(16).padStart(2 * bytes, '0'), 'hex')
+const text = (value) => [int(2, Buffer.byteLength(value)), Buffer.from(value)]
+const list = (items) => [int(4, items.length), items]
+
+/** Sends version 0 of a Kafka request, whose response ends with an error code. */
+async function sendRequest(apiKey, ...fields) {
+  const request = Buffer.concat([int(2, apiKey), int(2, 0), int(4, 1), text('test'), fields].flat(Infinity))
   const [host, port] = cluster.nodes[0].kafka.split(':')
   const socket = connect(Number(port), host)
   socket.write(Buffer.concat([int(4, request.length), request]))
   const [response] = await once(socket, 'data')
   socket.destroy()
-  assert.equal(response.readInt16BE(response.length - 2), 0, 'the error code of the last partition')
+  assert.equal(response.readInt16BE(response.length - 2), 0, 'the last error code')
+}
+
+/** Adds partitions to an open transaction, as a client does that writes to several topics. */
+async function addPartitions(id, topics, partitions) {
+  const { producer_id: producer, producer_epoch: epoch } = JSON.parse(await cluster.run(['txn', 'describe', id, '-o', 'json']))
+  const rows = topics.map((topic) => [text(topic), list(partitions.map((partition) => int(4, partition)))])
+  await sendRequest(ADD_PARTITIONS_TO_TXN, text(id), int(8, producer), int(2, epoch), list(rows))
 }
 
 async function deadLetters() {
@@ -183,7 +191,7 @@ async function transactions() {
     await shows('.empty', 'No transaction is hanging')
 
     // The coordinator loses the transaction together with its topic.
-    await purlin('topic delete __transaction_state --yes')
+    await sendRequest(DELETE_TOPICS, list([text('__transaction_state')]), int(4, 30000))
     await open('topics/stock')
     await shows('.notice', /A hanging transaction of producer \d+ holds back stock-0 from offset 1/)
     const abort = await main.locator('.notice code').textContent()
