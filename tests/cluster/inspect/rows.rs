@@ -45,12 +45,12 @@ fn the_command_in_a_row_throttles_that_client_and_no_other() {
 fn a_client_id_stays_text_and_a_client_that_left_is_listed() {
     let cluster = Cluster::start(1);
     cluster.create_topic("t", 1, 1, &[]);
-    cluster.output("quota set --default-client-id producer_byte_rate=10K");
+    cluster.output("quota set --default-client-id producer_byte_rate=200K");
     let mut client = client_of(&cluster, "t", 0, HOSTILE_ID);
     let created = client.call(&create_request("named", 1, &[]), 7).unwrap();
     assert!(created.topics[0].error_code.is_ok());
     let request = batch("t", 0, 200, |_| None);
-    eventually("a throttled write", || (write(&mut client, &request) > 0).then_some(()));
+    eventually("a throttled write", || (write(&mut client, &request) > 100).then_some(()));
     let is_text = |text: &str| !text.contains(['\u{1b}', '\u{202e}']) && !text.contains("\nforged");
     for line in ["top", "client list --quota-commands", "cluster slow"] {
         let text = cluster.output(line);
