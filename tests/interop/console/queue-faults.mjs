@@ -57,13 +57,13 @@ const int = (bytes, value) => Buffer.from(BigInt(value).toString(16).padStart(2 
 const text = (value) => [int(2, Buffer.byteLength(value)), Buffer.from(value)]
 const list = (items) => [int(4, items.length), items]
 
-/** Sends version 0 of a Kafka request, whose response ends with an error code. */
+/** Sends version 1 of a Kafka request, whose response ends with an error code. */
 async function sendRequest(apiKey, ...fields) {
-  const request = Buffer.concat([int(2, apiKey), int(2, 0), int(4, 1), text('test'), fields].flat(Infinity))
+  const request = Buffer.concat([int(2, apiKey), int(2, 1), int(4, 1), text('test'), fields].flat(Infinity))
   const [host, port] = cluster.nodes[0].kafka.split(':')
   const socket = connect(Number(port), host)
   socket.write(Buffer.concat([int(4, request.length), request]))
-  const [response] = await once(socket, 'data')
+  const [response] = await once(socket, 'data', { signal: AbortSignal.timeout(60000) })
   socket.destroy()
   assert.equal(response.readInt16BE(response.length - 2), 0, 'the last error code')
 }
