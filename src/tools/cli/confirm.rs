@@ -20,8 +20,10 @@ pub(super) fn is_stderr_terminal() -> bool {
 /// Whether a person typed this command. An interactive shell gives each command a process group of its
 /// own, while the commands of a script share the script's, also on a terminal.
 pub(super) fn is_run_interactively() -> bool {
-    use rustix::process::{getpgid, getpgrp, getppid};
-    getppid().is_none_or(|parent| getpgid(Some(parent)) != Ok(getpgrp()))
+    use nix::unistd::{getpgid, getpgrp, getppid};
+    // A parent outside this PID namespace has the id 0.
+    let parent = getppid();
+    parent.as_raw() == 0 || getpgid(Some(parent)) != Ok(getpgrp())
 }
 
 /// Prints the fixed warning text of a risky change, if stderr is a terminal.

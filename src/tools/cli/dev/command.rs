@@ -2,10 +2,11 @@
 //! its exit code.
 
 use super::Summary;
+use nix::unistd::{getpgid, getpgrp};
 use purlin_base::env::process::{ignores_hangup, is_in_foreground, is_typed, watchdog};
 use purlin_base::env::rng;
 use purlin_terminal::failure::Failure;
-use rustix::process::{Pid, Signal, getpgid, getpgrp, kill_process, kill_process_group};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use signal_hook::iterator::{SignalsInfo, exfiltrator::WithRawSiginfo};
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -125,12 +126,12 @@ impl Command {
             };
             // SIGCONT follows, because a stopped command could not react to the signal.
             for signal in [signal, Signal::CONT] {
-                let _ = match (getpgid(Some(pid)), &self.watchdog) {
+                let _ = match (group_of(pid), &self.watchdog) {
                     // The terminal has already signalled the command, and a second signal would
                     // abort its clean-up.
-                    (Ok(group), _) if is_typed && group == getpgrp() => Ok(()),
-                    (Ok(group), Some(leader)) if group == Pid::from_child(leader) => {
-                        kill_process_group(group, signal)
+                    (Some(group), _) if is_typed && group == getpgrp().as_raw() => Ok(()),
+                    (Some(group), Some(leader)) if group.cast_unsigned() == leader.id() => {
+                        kill_process_group(Pid::from_child(leader), signal)
                     }
                     _ => kill_process(pid, signal),
                 };
@@ -152,4 +153,10 @@ impl Drop for Command {
         }
         let _ = self.child.kill().and_then(|()| self.child.wait());
     }
+}
+
+/// The id of a process's group, which is 0 if the group's leader is outside this PID namespace.
+fn group_of(pid: Pid) -> Option<i32> {
+    let pid = nix::unistd::Pid::from_raw(pid.as_raw_nonzero().get());
+    getpgid(Some(pid)).ok().map(nix::unistd::Pid::as_raw)
 }
