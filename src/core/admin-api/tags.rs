@@ -79,9 +79,9 @@ pub const REFUSAL_TAG: u32 = 10_504;
 pub const RESTORE_POINT_TAG: u32 = 10_502;
 /// DescribeCluster: `purlin mirror`.
 pub const MIRROR_TAG: u32 = 10_600;
-/// A group of OffsetFetch: requests a `lag::Detail`, which each partition of the response carries.
-/// A stored offset: how many offsets were deleted from the log before the group's committed offset
-/// had passed them.
+/// A group of OffsetFetch: requests a `lag::Detail` on each partition of the response, and a
+/// `lag::Activity` on the group. OffsetCommit: marks an operator's reset. A stored offset: how many
+/// offsets were deleted from the log before the group's committed offset had passed them.
 pub const POSITION_TAG: u32 = 10_700;
 /// DescribeCluster: an `inspect::Query`, for `top`, `client list`, `cluster slow` and `cluster
 /// events`.
