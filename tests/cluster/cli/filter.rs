@@ -232,7 +232,9 @@ fn a_search_tests_each_record_and_a_position_does_not() {
     }
 
     let long = "x".repeat(257);
-    let refusals: [(&[&str], i32, &str); 8] = [
+    let refusals: [(&[&str], i32, &str); 10] = [
+        (&["--since", "@-1h", "--before", "@-2h"], 2, "--before is earlier than --since"),
+        (&["--since", "-1h"], 2, "neither an offset nor @TIMESTAMP"),
         (&["--text", &long], 2, "--text must be at most 256 bytes"),
         (&["--key", "x", "--key-format", "int"], 2, "--key: expected a whole number"),
         (&["--since", "latest"], 2, "neither an offset nor"),
@@ -246,4 +248,16 @@ fn a_search_tests_each_record_and_a_position_does_not() {
         let output = finish(&mut purlin(&broker, &[&["consume", "t"], flags].concat()));
         assert!(output.code == code && output.all().contains(cause), "{flags:?}: {}", output.all());
     }
+}
+
+#[test]
+#[ignore = "tests/tier long"]
+fn a_search_by_time_explains_a_long_read_past_its_range() {
+    let broker = Broker::start();
+    fill(&broker, [json!({ "value": "old", "timestamp": 1_700_000_000_000_i64 })]);
+    let flags = ["--before", "@2024-01-01", "-n", "1"];
+    assert_eq!(offsets(&broker, &flags), (vec![0], String::new()));
+    fed(purlin(&broker, &["produce", "t"]), "x\n".repeat(1_000_000).as_bytes());
+    let (found, said) = offsets(&broker, &flags);
+    assert!(found == [0] && said.contains("also reads the 1000000 offsets"), "{said}");
 }

@@ -78,7 +78,19 @@ impl Range {
 
     /// Where reading may stop, if that can be before the end of the log.
     pub fn stop(&self) -> Option<StartAt> {
+        if self.is_reversed() {
+            return Some(StartAt::Offset(Offset::ZERO));
+        }
         self.before.filter(|before| matches!(before, Bound::Offset(_))).map(StartAt::from)
+    }
+
+    /// Whether the range ends before it starts, so that no record can be in it.
+    pub fn is_reversed(&self) -> bool {
+        match (self.since, self.before) {
+            (Some(Bound::Offset(first)), Some(Bound::Offset(end))) => end < first,
+            (Some(Bound::Time(first)), Some(Bound::Time(end))) => end.0 < first.0,
+            _ => false,
+        }
     }
 }
 
@@ -110,5 +122,14 @@ mod tests {
         assert_eq!(Vec::from_iter(found), [2, 3]);
         assert_eq!((range.start(), range.first_offset()), (StartAt::Earliest, Offset(2)));
         assert_eq!(range.stop(), Some(StartAt::Offset(Offset(4))));
+    }
+
+    #[test]
+    fn nothing_is_read_for_a_range_that_ends_before_it_starts() {
+        let time = |ms| Some(Bound::Time(TimestampMs(ms)));
+        let reversed = Range { since: time(20), before: time(10) };
+        assert_eq!(reversed.stop(), Some(StartAt::Offset(Offset::ZERO)));
+        let mixed = Range { since: Some(Bound::Offset(Offset(20))), ..reversed };
+        assert_eq!(mixed.stop(), None);
     }
 }

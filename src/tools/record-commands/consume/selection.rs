@@ -39,14 +39,14 @@ pub(super) struct SelectionArgs {
     )]
     header: Option<String>,
     /// Print only the records whose own offset or @TIMESTAMP is this or later
-    #[arg(long, value_name = "WHERE",
+    #[arg(long, value_name = "WHERE", allow_hyphen_values = true,
           conflicts_with_all = ["offset", "from_beginning", "group", "share"],
           help_heading = "Searching")]
     since: Option<String>,
     /// Print only the records whose own offset or @TIMESTAMP is before this; implies --exit-at-end.
     /// With a time, partitions are read to their ends, because timestamps can be out of order
-    #[arg(long, value_name = "WHERE", conflicts_with_all = ["until", "group", "share"],
-          help_heading = "Searching")]
+    #[arg(long, value_name = "WHERE", allow_hyphen_values = true,
+          conflicts_with_all = ["until", "group", "share"], help_heading = "Searching")]
     before: Option<String>,
 }
 
@@ -68,7 +68,11 @@ impl SelectionArgs {
         let criteria = criteria.map_err(|invalid| Failure::Usage(format!("--{invalid}")))?;
         let since = self.since.as_deref().map(|text| bound("--since", text)).transpose()?;
         let before = self.before.as_deref().map(|text| bound("--before", text)).transpose()?;
-        Ok(Selection { range: Range { since, before }, criteria })
+        let range = Range { since, before };
+        if range.is_reversed() {
+            return Err(Failure::Usage("--before is earlier than --since".to_owned()));
+        }
+        Ok(Selection { range, criteria })
     }
 }
 

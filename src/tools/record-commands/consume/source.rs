@@ -3,7 +3,7 @@
 
 use super::span::Span;
 use super::{CommitWhen, ConsumeArgs};
-use purlin_base::types::Offset;
+use purlin_base::types::{Offset, TimestampMs};
 use purlin_client_core::admin::health::join_first_names;
 use purlin_client_core::consumer::{Isolation, Lookup};
 use purlin_client_core::group::Next;
@@ -13,6 +13,7 @@ use purlin_client_core::{
 };
 use purlin_terminal::failure::{Failure, warn};
 use purlin_terminal::interrupt::Interrupts;
+use purlin_terminal::progress::note;
 use std::convert::Infallible;
 use std::io::Write as _;
 use std::sync::Arc;
@@ -23,6 +24,9 @@ const REPORT_AFTER: Duration = Duration::from_secs(2);
 
 /// How long the search for open transactions may delay the first record.
 const SEARCH_MAX: Duration = Duration::from_secs(5);
+
+/// From this many offsets after its time, `--before` explains why the command goes on reading.
+const LONG_READ_OFFSETS_MIN: i64 = 1_000_000;
 
 /// The consumer that supplies the records.
 pub(super) enum Source {
@@ -75,8 +79,8 @@ impl Source {
         // This lists the partitions that have no leader with a quorum, and are therefore read from
         // a replica that may lack the newest records.
         let mut read_only = Vec::new();
-        // This is set if a time in `--until` leaves records of a partition unread.
-        let mut stops_at_time = false;
+        // This counts the offsets that follow the time in `--until` or `--before`.
+        let mut later_offsets = 0;
         for topic in &args.topics {
             let all = consumer.progress();
             let selected: Vec<i32> = all
@@ -93,20 +97,22 @@ impl Source {
                 continue;
             }
             let lookup = Lookup { cluster, topic, isolation, accepts_read_only: true };
-            let stops = lookup.ends_before(&selected, span.until).await?;
-            for (partition, stop) in &stops {
-                consumer.stop_at(topic, *partition, span.stop(*partition, stop.offset));
-                read_only.extend(stop.is_provisional.then(|| name(*partition)));
+            for (partition, end) in lookup.ends_before(&selected, span.until).await? {
+                consumer.stop_at(topic, partition, span.stop(partition, end.offset));
+                read_only.extend(end.is_provisional.then(|| name(partition)));
             }
-            if matches!(span.until, Some(StartAt::Timestamp(_))) {
-                for (partition, end) in lookup.ends(&selected).await? {
-                    stops_at_time |=
-                        stops.get(&partition).is_some_and(|stop| stop.offset < end.offset);
-                }
+            if let Some(time) = span.end_time() {
+                later_offsets += count_offsets_from(lookup, &selected, time).await.unwrap_or(0);
             }
         }
+        if span.until.is_none() && later_offsets >= LONG_READ_OFFSETS_MIN && !args.quiet {
+            note(&format!(
+                "--before also reads the {later_offsets} offsets that follow its time, in case \
+                 timestamps are out of order; --until stops at that time"
+            ));
+        }
         // The user may conclude from a search, or from no output, that a record does not exist.
-        if stops_at_time && (is_search || consumer.is_finished()) {
+        if span.until.is_some() && later_offsets > 0 && (is_search || consumer.is_finished()) {
             warn(
                 "--until stops at the first record that has reached its time, and misses later \
                  ones with earlier timestamps; --since and --before test each record's own time",
@@ -202,6 +208,23 @@ impl Source {
             )),
         }
     }
+}
+
+/// Counts the offsets from the first record that has reached `time` to the end, in all `partitions`
+/// together. Returns `None` if they could not be looked up.
+async fn count_offsets_from(
+    lookup: Lookup<'_>,
+    partitions: &[i32],
+    time: TimestampMs,
+) -> Option<i64> {
+    // The ends are read first, so that a record that arrives between the requests is not counted.
+    let ends = lookup.ends(partitions).await.ok()?;
+    let firsts = lookup.resolve(partitions, StartAt::Timestamp(time)).await.ok()?;
+    let mut count = 0;
+    for (partition, end) in &ends {
+        count += firsts.get(partition).map_or(0, |first| (end.offset.0 - first.0).max(0));
+    }
+    Some(count)
 }
 
 /// Warns of each partition where an open transaction ends the read early. Errors are ignored, since

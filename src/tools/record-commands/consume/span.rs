@@ -3,12 +3,12 @@
 use super::ConsumeArgs;
 use super::selection::bound;
 use purlin_base::env::clock::{Clock as _, SystemClock};
-use purlin_base::types::Offset;
 use purlin_base::types::text::shell_word;
+use purlin_base::types::{Offset, TimestampMs};
 use purlin_client_core::consumer::Lookup;
 use purlin_client_core::{Consumer, Error, StartAt};
-use purlin_records::search::Range;
 use purlin_records::search::cursor::{self, Cursor};
+use purlin_records::search::{Bound, Range};
 use purlin_records::time::start_at;
 use purlin_terminal::failure::Failure;
 
@@ -80,6 +80,14 @@ impl Span {
             }
         }
         Ok(())
+    }
+
+    /// The time in `--until` or `--before`, if either has one.
+    pub(super) fn end_time(&self) -> Option<TimestampMs> {
+        match (self.until, self.range.before) {
+            (Some(StartAt::Timestamp(time)), _) | (None, Some(Bound::Time(time))) => Some(time),
+            _ => None,
+        }
     }
 
     /// Where to stop in a partition that could be read up to `end`.

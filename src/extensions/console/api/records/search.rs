@@ -37,6 +37,9 @@ use tokio::time::{sleep, timeout};
 const SEARCH_TURN_MS: u64 = 1_000;
 /// Milliseconds after which a search ends. Its cursor lets the user continue.
 const SEARCH_MS_MAX: u64 = 60_000;
+/// Milliseconds for which a search reads on after it has passed its range of times. The rest of a
+/// topic can be terabytes in a bucket, so the user decides whether to continue.
+const SEARCH_PAST_RANGE_MS_MAX: u64 = 5_000;
 /// Milliseconds between two progress reports of a search.
 const SEARCH_PROGRESS_MS: u64 = 250;
 /// The most lines that are buffered for a slow reader. Beyond that, the search waits.
@@ -102,10 +105,16 @@ async fn run(
             sleep(Duration::from_millis(SEARCH_PROGRESS_MS)).await;
         }
     };
-    let preempted = async {
+    // A user who continues past the range has asked for the rest.
+    let wants_rest = query.after.is_some() && search_progress.borrow().is_past_range();
+    let paused = async {
+        let mut past_range_ms = 0;
         loop {
             sleep(Duration::from_millis(SEARCH_TURN_MS)).await;
-            if turn.is_wanted() {
+            if !wants_rest && search_progress.borrow().is_past_range() {
+                past_range_ms += SEARCH_TURN_MS;
+            }
+            if turn.is_wanted() || past_range_ms >= SEARCH_PAST_RANGE_MS_MAX {
                 break;
             }
         }
@@ -114,7 +123,7 @@ async fn run(
         biased;
         () = report => return,
         error = login::user_deleted(host, local, caller) => Err(error),
-        _ = timeout(Duration::from_millis(SEARCH_MS_MAX), preempted) => Ok("time_limit"),
+        _ = timeout(Duration::from_millis(SEARCH_MS_MAX), paused) => Ok("time_limit"),
         outcome = scan.run(query, permissions, &decoding, &search_progress, lines) => outcome,
     };
     drop((scan, turn));

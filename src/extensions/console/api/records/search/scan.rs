@@ -22,14 +22,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 /// Milliseconds for which a search waits for a partition, as during a failover.
 const SEARCH_STALL_MS_MAX: u64 = 20_000;
 /// The most bytes in one fetch of a search.
 const SEARCH_FETCH_BYTES: usize = 4 * 1024 * 1024;
-/// How often a search checks that the name of its topic still belongs to the same one.
-const TOPIC_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// How often a search checks its topic's id and its consumer's positions.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// How long a topic may be missing from the metadata, which can be outdated, before it counts as
+/// deleted.
+const TOPIC_MISSING_MAX: Duration = Duration::from_secs(3);
 
 /// The lines of a response. Only the first item may be an error.
 pub(super) type Lines = mpsc::Sender<Result<String, Error>>;
@@ -84,11 +87,25 @@ impl SearchProgress {
         }
     }
 
+    /// Moves up to the consumer's positions, which also pass the transaction markers and aborted
+    /// records that it does not return. Every record that it has returned must have been judged.
+    fn catch_up(&mut self, consumer: &Consumer) {
+        for at in consumer.progress() {
+            if let Some(offsets) = self.by_partition.get_mut(&at.partition) {
+                offsets.next = offsets.next.max(at.position.0.min(offsets.end));
+            }
+        }
+    }
+
+    /// Whether offsets are left, of which only those with timestamps out of order can match.
+    pub(super) fn is_past_range(&self) -> bool {
+        self.unavailable.is_empty()
+            && self.by_partition.values().all(|offsets| offsets.next >= offsets.range_end)
+            && self.by_partition.values().any(|offsets| offsets.next < offsets.end)
+    }
+
     pub(super) fn to_json(&self) -> Value {
         let unfinished = self.by_partition.iter().filter(|(_, offsets)| offsets.next < offsets.end);
-        let has_passed = |offsets: &PartitionProgress| offsets.next >= offsets.range_end;
-        let is_past_range =
-            unfinished.clone().next().is_some() && self.by_partition.values().all(has_passed);
         let mut after = self.unavailable.clone();
         after.extend(unfinished.map(|(partition, offsets)| (*partition, offsets.next)));
         json!({
@@ -106,7 +123,7 @@ impl SearchProgress {
             "topic_id": self.topic_id,
             "holds": self.holds.as_ref().map(|holds| &holds.found),
             "unchecked": self.holds.as_ref().map(unchecked).unwrap_or_default(),
-            "past_range": is_past_range,
+            "past_range": self.is_past_range(),
         })
     }
 }
@@ -202,9 +219,15 @@ impl Scan {
         let topic_id = self.topic_id;
         // The consumer refreshes the metadata when a fetch fails, as it does for a deleted topic.
         let is_recreated = || cluster.topic(&query.topic).is_some_and(|topic| topic.id != topic_id);
-        let recreated = async {
+        let deleted = async {
+            let mut seen_at = Instant::now();
             while !is_recreated() {
-                sleep(TOPIC_CHECK_INTERVAL).await;
+                if cluster.topic(&query.topic).is_some() {
+                    seen_at = Instant::now();
+                } else if seen_at.elapsed() >= TOPIC_MISSING_MAX {
+                    break;
+                }
+                sleep(CHECK_INTERVAL).await;
             }
         };
         let searched = futures::future::join(
@@ -215,9 +238,10 @@ impl Scan {
             ((), outcome) = searched => if !is_recreated() {
                 return outcome;
             },
-            () = recreated => {}
+            () = deleted => {}
         }
-        Err(Error::Conflict("the topic was deleted and created again during the search".to_owned()))
+        let fate = if is_recreated() { "deleted and created again" } else { "deleted" };
+        Err(Error::Conflict(format!("the topic was {fate} during the search")))
     }
 
     async fn read(
@@ -234,6 +258,7 @@ impl Scan {
             decoding,
             original_records: BTreeMap::new(),
         };
+        let mut caught_up_at = Instant::now();
         while let Some(batch) = self.consumer.next().await? {
             let partition = batch.place().1;
             let mut last = None;
@@ -271,6 +296,10 @@ impl Scan {
             }
             last.into_iter()
                 .for_each(|offset| search_progress.borrow_mut().advance_past(partition, offset));
+            if caught_up_at.elapsed() >= CHECK_INTERVAL {
+                search_progress.borrow_mut().catch_up(&self.consumer);
+                caught_up_at = Instant::now();
+            }
             tokio::task::yield_now().await;
         }
         // Every partition is marked as searched to its end, because its last offsets may hold
