@@ -33,6 +33,7 @@ pub mod reader;
 pub mod receipts;
 pub mod redrive;
 pub mod requests;
+mod rights;
 pub mod security;
 pub mod share;
 pub mod writer;

@@ -11,7 +11,9 @@ use futures::future::join_all;
 use purlin_admin_api::queues::REDRIVE_PREFIX;
 use purlin_base::protocol::ErrorCode;
 use purlin_client_core::admin::TopicPartition;
-use purlin_client_core::redrive::{self, DeadLetters, Letter, RUNNING_PREFIX, Stopped, Waiting};
+use purlin_client_core::redrive::{
+    self, DeadLetters, Letter, RUNNING_PREFIX, SourceRights, Stopped, Waiting,
+};
 use purlin_security::access::{Operation, Resource};
 use serde::Serialize;
 use serde_json::json;
@@ -168,10 +170,14 @@ async fn removed_jobs(
     let mut indexes = Vec::new();
     let mut searches = Vec::new();
     for (source, (positions, of_source)) in &by_source {
-        let may_read_configs =
-            call.permissions.allows(Operation::DescribeConfigs, Resource::topic(&source.0));
+        let rights = SourceRights {
+            may_read: call.permissions.allows(Operation::Read, Resource::topic(&source.0)),
+            may_read_configs: call
+                .permissions
+                .allows(Operation::DescribeConfigs, Resource::topic(&source.0)),
+        };
         indexes.extend_from_slice(positions);
-        searches.push(letters.are_jobs_removed(source, of_source, may_read_configs, NODE_WAIT));
+        searches.push(letters.are_jobs_removed(source, of_source, rights, NODE_WAIT));
     }
     let answers = join_all(searches).await;
     indexes.into_iter().zip(answers.into_iter().flatten()).collect()

@@ -8,7 +8,7 @@ use super::groups::host;
 use super::{Admin, GroupInfo, GroupListing, GroupMember, TopicPartition};
 use crate::coordinator::Coordinator;
 use crate::redrive::{self, Counter, Waiting};
-use crate::{Cluster, Error};
+use crate::{Cluster, Error, rights};
 use purlin_admin_api::tags::KEEPS_FINISHED_TAG;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _, Tree as _};
 use purlin_base::protocol::messages::alter_share_group_offsets::{
@@ -27,6 +27,7 @@ use purlin_base::protocol::messages::share_group_describe::{
 };
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{Offset, PartitionIndex};
+use purlin_security::access::Operation;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -215,13 +216,40 @@ impl<'a> ShareState<'a> {
 
     /// How many of a share group's dead letters wait for a redrive, or why that is unknown.
     pub async fn dead_letters(self, group: &str) -> Waiting {
-        match redrive::configured_topic(&Admin::new(self.cluster.clone()), group).await {
-            Ok(Some(topic)) => {
-                Counter::default().count(self.cluster, group, topic, COUNT_WAIT).await
-            }
-            Ok(None) => Waiting::default(),
-            Err(error) => Waiting::unknown(None, error),
+        if self.lacks_right(group, Operation::DescribeConfigs).await {
+            return Waiting::unknown(None, "that needs DescribeConfigs on this group");
         }
+        let admin = Admin::new(self.cluster.clone());
+        let topic = match redrive::configured_topic(&admin, group).await {
+            Ok(Some(topic)) => topic,
+            Ok(None) => return Waiting::default(),
+            Err(error) => return Waiting::unknown(None, error),
+        };
+        let request = rights::topics_request(&[topic.as_str()]);
+        let response = self.cluster.ask_any(&request).await;
+        if response.is_ok_and(|response| rights::lacks_read(&response, &topic)) {
+            let reason = format!("that needs Read on the topic {topic}");
+            return Waiting::unknown(Some(topic), reason);
+        }
+        Counter::default().count(self.cluster, group, topic, COUNT_WAIT).await
+    }
+
+    /// Whether the coordinator says that the user may not do `operation` on a share group.
+    async fn lacks_right(self, group: &str, operation: Operation) -> bool {
+        let coordinator = Coordinator::new(self.cluster.clone(), group);
+        let request = ShareGroupDescribeRequest {
+            group_ids: vec![coordinator.group.clone()],
+            include_authorized_operations: true,
+            ..Default::default()
+        };
+        let response = coordinator
+            .call("the description", &request, 1..=i16::MAX, |response| {
+                response.groups.first().map_or(ErrorCode::None, |group| group.error_code)
+            })
+            .await;
+        response.is_ok_and(|response| {
+            response.groups.iter().any(|row| rights::lacks(row.authorized_operations, operation))
+        })
     }
 
     /// Sets the start offset and the finished ranges in one partition. Each range is its first and

@@ -6,11 +6,12 @@
 //!
 //! No request is retried. A node that does not respond leaves its part unknown.
 
-use super::{Hold, Holds, Obstacle, Owner};
+use super::{Hold, Holds, ORDINARY_AGE_MS, Obstacle, Owner};
 use crate::bulk::{Bound, PARTITIONS_PER_REQUEST};
 use crate::cluster::Cluster;
 use crate::partition::TopicPartition;
 use crate::requests::{self, PartitionWithEpoch};
+use crate::rights;
 use futures::future::join_all;
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
@@ -23,15 +24,18 @@ use purlin_base::protocol::{ErrorCode, Request, Str};
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// How long a node may take to respond to one request.
 const NODE_WAIT: Duration = Duration::from_secs(2);
 
+/// The pause between two looks at a hold whose age is unknown.
+const WATCH_PAUSE: Duration = Duration::from_millis(200);
+
 /// The name that only an ACL on all transactional ids matches.
 const EVERY_ID: &str = "*";
 
-/// The caller's rights, where they are known in advance. The search then sends no request that a
-/// broker would refuse and audit.
+/// The caller's rights, where they are known in advance.
 pub trait Rights: Sync {
     /// Whether the caller has Read on the topic.
     fn may_read(&self, topic: &str) -> bool;
@@ -78,11 +82,58 @@ impl<'a> Finder<'a> {
         Self { rights, ..self }
     }
 
-    /// The holds in all partitions of a topic, whose metadata the caller has just requested.
+    /// The holds in all partitions of a topic, whose metadata the caller has just requested. A
+    /// caller without Read is not told their ages, and so gets only those that last, which takes
+    /// up to 3 s to find out.
     pub async fn in_topic(self, topic: &str) -> Holds {
         let count = self.cluster.topic(topic).map_or(0, |info| info.partitions.len());
         let partitions = Vec::from_iter((0..).take(count).map(|index| (topic.to_owned(), index)));
-        self.in_partitions(&partitions).await
+        let mut holds = self.in_partitions(&partitions).await;
+        Box::pin(self.watch_ageless(&mut holds.found)).await;
+        holds
+    }
+
+    /// Drops the holds of an unreadable topic that end within the age of an ordinary transaction.
+    async fn watch_ageless(self, holds: &mut Vec<Hold>) {
+        let deadline = Instant::now() + Duration::from_millis(ORDINARY_AGE_MS);
+        while holds.iter().any(is_unreadable) && Instant::now() < deadline {
+            tokio::time::sleep(WATCH_PAUSE).await;
+            let stable_ends = self.stable_ends(holds.as_slice()).await;
+            for hold in holds.iter_mut() {
+                let stable_end = stable_ends.get(&(hold.topic.clone(), hold.partition));
+                if is_unreadable(hold)
+                    && let Some(&offset) = stable_end
+                {
+                    hold.first_offset = offset;
+                }
+            }
+            // A transaction that began after the first look lies beyond `end_offset`.
+            holds.retain(|hold| hold.first_offset < hold.end_offset);
+        }
+    }
+
+    /// The last stable offsets of the partitions that the caller may not read.
+    async fn stable_ends(self, holds: &[Hold]) -> BTreeMap<TopicPartition, Offset> {
+        let mut by_leader: BTreeMap<NodeId, Vec<PartitionWithEpoch<'_>>> = BTreeMap::new();
+        for hold in holds {
+            if is_unreadable(hold)
+                && let Some((node, _)) = self.cluster.leader(&hold.topic, hold.partition)
+            {
+                let led = by_leader.entry(node).or_default();
+                led.push((hold.topic.as_str(), hold.partition, LeaderEpoch::NONE));
+            }
+        }
+        let mut calls = Vec::new();
+        for (node, led) in &by_leader {
+            for chunk in led.chunks(PARTITIONS_PER_REQUEST) {
+                calls.push(self.ends(*node, chunk, true));
+            }
+        }
+        let mut all = BTreeMap::new();
+        for part in join_all(calls).await {
+            all.extend(part);
+        }
+        all
     }
 
     /// The holds in these partitions. Without any, the search costs two requests for each leader.
@@ -169,7 +220,7 @@ impl<'a> Finder<'a> {
             false => self.ends(node, partitions, true).await,
         };
         let mut holds = Holds::default();
-        let mut readable = Vec::new();
+        let mut held = Vec::new();
         for &(topic, partition, _) in partitions {
             let key = (topic.to_owned(), partition);
             let (Some(&end_offset), Some(&first_offset)) = (ends.get(&key), stable_ends.get(&key))
@@ -191,12 +242,29 @@ impl<'a> Finder<'a> {
                 owner: Owner::Unknown(Obstacle::NeedsRead),
             };
             match self.rights.may_read(topic) {
-                true => readable.push(hold),
+                true => held.push(hold),
                 false => holds.found.push(hold),
             }
         }
-        holds.found.extend(self.by_producer(node, readable).await);
+        holds.found.extend(self.take_unreadable(node, &mut held).await);
+        holds.found.extend(self.by_producer(node, held).await);
         holds
+    }
+
+    /// Removes and returns the holds in topics that `node` says the caller may not read. Asking for
+    /// their producers would be denied and audited.
+    async fn take_unreadable(self, node: NodeId, held: &mut Vec<Hold>) -> Vec<Hold> {
+        if held.is_empty() {
+            return Vec::new();
+        }
+        let mut topics = Vec::new();
+        for hold in held.iter() {
+            topics.push(hold.topic.as_str());
+        }
+        topics.dedup();
+        let request = rights::topics_request(&topics);
+        let Some(response) = self.send(node, &request).await else { return Vec::new() };
+        held.extract_if(.., |hold| rights::lacks_read(&response, &hold.topic)).collect()
     }
 
     /// Replaces each partition's hold by one for each producer that has a transaction open there.
@@ -385,6 +453,11 @@ impl<'a> Finder<'a> {
         let absent = self.cluster.snapshot().absent_transaction_coordinators();
         (!absent.is_empty()).then_some(Obstacle::NoResponse)
     }
+}
+
+/// Whether the caller may not read the hold's topic, and so sees neither its producer nor its age.
+fn is_unreadable(hold: &Hold) -> bool {
+    hold.owner == Owner::Unknown(Obstacle::NeedsRead)
 }
 
 /// Where a hold begins, which identifies it.

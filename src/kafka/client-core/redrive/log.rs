@@ -68,9 +68,19 @@ impl Log {
     /// out unless `with_transactions` is set.
     pub(super) async fn records(
         &self,
-        mut wanted: BTreeSet<Offset>,
+        wanted: BTreeSet<Offset>,
         with_transactions: bool,
     ) -> Result<BTreeMap<Offset, StoredRecord>, Error> {
+        self.find(wanted, with_transactions, std::convert::identity).await
+    }
+
+    /// As [`Self::records`], but keeps only what `keep` returns for each record.
+    pub(super) async fn find<T>(
+        &self,
+        mut wanted: BTreeSet<Offset>,
+        with_transactions: bool,
+        keep: fn(StoredRecord) -> T,
+    ) -> Result<BTreeMap<Offset, T>, Error> {
         let mut records = BTreeMap::new();
         wanted.retain(|offset| self.offsets.contains(offset));
         let Some(&first) = wanted.first() else { return Ok(records) };
@@ -83,7 +93,7 @@ impl Log {
             for record in batch.take_while(|_| is_wanted) {
                 let record = record?;
                 if wanted.contains(&record.offset) {
-                    records.insert(record.offset, (record, compression));
+                    records.insert(record.offset, keep((record, compression)));
                 }
             }
             match wanted.range(reached..).next() {

@@ -53,6 +53,15 @@ pub async fn configured_topic(admin: &Admin, group: &str) -> Result<Option<Strin
     Ok(name.filter(|name| !name.is_empty()))
 }
 
+/// What a user may do in a source topic besides describing it.
+#[derive(Debug, Clone, Copy)]
+pub struct SourceRights {
+    /// Read, which finding a job in a compacted topic needs.
+    pub may_read: bool,
+    /// DescribeConfigs, which shows whether the topic is compacted, or was restored from another.
+    pub may_read_configs: bool,
+}
+
 /// A partition of the dead-letter topic, and an offset in it.
 pub type Position = (i32, Offset);
 
@@ -196,16 +205,16 @@ impl DeadLetters {
 
     /// Whether the jobs of these letters have been removed from their partition `source`, so that
     /// their offsets now lead to other records or to none. An answer is `None` if it is not known
-    /// within `limit`. A restored topic is recognised only with `may_read_configs`.
+    /// within `limit`, or with these `rights`.
     pub async fn are_jobs_removed(
         &self,
         source: &TopicPartition,
         letters: &[&Letter],
-        may_read_configs: bool,
+        rights: SourceRights,
         limit: Duration,
     ) -> Vec<Option<bool>> {
         let sources = Sources::new(Arc::clone(&self.cluster), false);
-        let search = Box::pin(sources.are_removed(source, letters, may_read_configs));
+        let search = Box::pin(sources.are_removed(source, letters, rights));
         match tokio::time::timeout(limit, search).await {
             Ok(Ok(removed)) => removed,
             _ => vec![None; letters.len()],

@@ -2,9 +2,9 @@
 //! redrive should send it back to its source partition. A letter has the record's position, and may
 //! have a copy of it.
 
-use super::SkipReason;
 use super::letters::Letter;
 use super::log::{Log, StoredRecord};
+use super::{SkipReason, SourceRights};
 use crate::admin::Resource;
 use crate::consumer::Isolation;
 use crate::partition::TopicPartition;
@@ -86,23 +86,23 @@ impl Sources {
         Ok(lineage.map_or_else(Vec::new, |lineage| Ancestor::parse_all(lineage)))
     }
 
-    /// Whether the job of each letter has been removed from `source`, by retention, a deletion of
-    /// records, or the deletion of the topic. Without `may_read_configs`, that is unknown for a
-    /// letter of a topic with another id, because this one may have been restored from it.
+    /// Whether the job of each letter has been removed from `source`, by retention, compaction, a
+    /// deletion of records, or the deletion of the topic. It is `None` if `rights` do not suffice.
     pub(super) async fn are_removed(
         &self,
         source: &TopicPartition,
         letters: &[&Letter],
-        may_read_configs: bool,
+        rights: SourceRights,
     ) -> Result<Vec<Option<bool>>, Error> {
         let topic = match self.cluster.require_topic(&source.0).await {
             Ok(topic) if topic.partition(source.1).is_some() => topic,
             Ok(_) | Err(Error::UnknownTopic { .. }) => return Ok(vec![Some(true); letters.len()]),
             Err(error) => return Err(error),
         };
-        let offsets = Log::open(&self.cluster, source, Isolation::ReadUncommitted).await?.offsets();
+        let log = Log::open(&self.cluster, source, Isolation::ReadUncommitted).await?;
+        let offsets = log.offsets();
         let has_other_ids = letters.iter().any(|letter| !letter.has_source_id(topic.id));
-        let ancestors = match has_other_ids && may_read_configs {
+        let ancestors = match has_other_ids && rights.may_read_configs {
             true => Some(self.ancestors(&source.0).await?),
             false => None,
         };
@@ -116,7 +116,35 @@ impl Sources {
                 ancestors.as_ref().map(|all| !is_restored_from_letter_source(all, letter))
             });
         }
+        let mut in_range = BTreeSet::new();
+        for (letter, is_removed) in letters.iter().zip(&removed) {
+            if *is_removed == Some(false) {
+                in_range.insert(letter.source_offset);
+            }
+        }
+        if in_range.is_empty() || !self.may_be_compacted(&source.0, rights).await? {
+            return Ok(removed);
+        }
+        // Only reading shows the gaps that compaction has left.
+        let present = match rights.may_read {
+            true => Some(log.find::<()>(in_range, true, drop).await?),
+            false => None,
+        };
+        for (letter, is_removed) in letters.iter().zip(&mut removed) {
+            if *is_removed == Some(false) {
+                *is_removed = present.as_ref().map(|all| !all.contains_key(&letter.source_offset));
+            }
+        }
         Ok(removed)
+    }
+
+    /// Whether `topic` is compacted, or the user may not know.
+    async fn may_be_compacted(&self, topic: &str, rights: SourceRights) -> Result<bool, Error> {
+        if !rights.may_read_configs {
+            return Ok(true);
+        }
+        let policy = self.config(topic, "cleanup.policy").await?;
+        Ok(policy.is_none_or(|policy| policy.contains("compact")))
     }
 
     /// The record to send to `target` for each letter.

@@ -65,7 +65,8 @@ const recordAddress = (topic, partition, at) => withQuery(`#/topics/${encodeURIC
  */
 function job({ source_topic: topic, source_partition: partition, source_offset: offset, job_removed: isRemoved }) {
   const text = `${topic}-${partition} at ${offset}`
-  return isRemoved === false ? name(text, recordAddress(topic, partition, offset)) : h('span', { class: 'inline' }, name(text), isRemoved && tag('deleted'))
+  // A share group also gets the jobs of open and aborted transactions, which the page of records would skip.
+  return isRemoved === false ? name(text, `${recordAddress(topic, partition, offset)}&uncommitted=true`) : h('span', { class: 'inline' }, name(text), isRemoved && tag('deleted'))
 }
 
 /**
