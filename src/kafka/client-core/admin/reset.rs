@@ -37,32 +37,22 @@ pub enum Error {
     Client(#[from] crate::Error),
 }
 
-impl Target {
-    /// The partitions that a reset moves by default, by topic. `known` are those in which the group
-    /// has an offset; they may outlive their topic. A target that every partition has also moves
-    /// the other partitions of the same topics, which would otherwise start elsewhere.
-    pub fn default_partitions<'a>(
-        self,
-        existing: &Snapshot,
-        known: impl Iterator<Item = &'a TopicPartition>,
-    ) -> BTreeMap<String, Vec<i32>> {
-        let is_for_all = !matches!(self, Self::Skip(_) | Self::At(StartAt::Offset(_)));
-        let mut chosen: BTreeMap<String, Vec<i32>> = BTreeMap::new();
-        for (topic, partition) in known {
-            let info = existing.topics.get(topic);
-            let Some(info) = info.filter(|info| info.partition(*partition).is_some()) else {
-                continue;
-            };
-            let partitions = chosen.entry(topic.clone()).or_default();
-            if !is_for_all {
-                partitions.push(*partition);
-            } else if partitions.is_empty() {
-                partitions.extend((0..).take(info.partitions.len()));
-            }
+/// The partitions that a reset moves by default, by topic: those of `committed` that still exist.
+/// A group's offsets outlive their topic for a while.
+pub fn default_partitions<'a>(
+    existing: &Snapshot,
+    committed: impl Iterator<Item = &'a TopicPartition>,
+) -> BTreeMap<String, Vec<i32>> {
+    let mut chosen: BTreeMap<String, Vec<i32>> = BTreeMap::new();
+    for (topic, partition) in committed {
+        if existing.topics.get(topic).is_some_and(|info| info.partition(*partition).is_some()) {
+            chosen.entry(topic.clone()).or_default().push(*partition);
         }
-        chosen
     }
+    chosen
+}
 
+impl Target {
     /// A warning if the target is a time after `now`.
     pub fn warning(self, now: TimestampMs) -> Option<String> {
         let Self::At(StartAt::Timestamp(time)) = self else { return None };

@@ -14,6 +14,7 @@ use purlin_records::time::start_at;
 use purlin_terminal::connect::ClusterArgs;
 use purlin_terminal::failure::{Failure, warn};
 use purlin_terminal::progress::note;
+use purlin_terminal::text::counted;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -34,7 +35,7 @@ pub(crate) struct SeekArgs {
     #[arg(long, value_name = "WHERE", allow_hyphen_values = true)]
     to: String,
     /// Only in this topic, or in some partitions of it; may be repeated
-    /// [default: the topics in which the group has committed]
+    /// [default: all that the group has committed]
     #[arg(short = 't', long = "topic", value_name = "TOPIC[:N,…]")]
     topics: Vec<String>,
     /// The group is a share group; needed only if it does not exist yet
@@ -91,7 +92,7 @@ pub(super) async fn run(args: SeekArgs) -> Result<(), Failure> {
     };
     let committed = positions(&admin, group, is_share).await?;
     let selected_partitions = match topics.is_empty() {
-        true => target.default_partitions(&admin.all_topics().await?, committed.keys()),
+        true => default_partitions(&admin, &committed).await?,
         false => selection::resolve(&admin, &topics).await?,
     };
     if selected_partitions.is_empty() {
@@ -143,6 +144,26 @@ pub(super) async fn run(args: SeekArgs) -> Result<(), Failure> {
         note(&format!("{prefix}{}", plan.summary()));
     }
     Ok(())
+}
+
+/// The partitions in which the group has offsets. It says which topics have others too.
+async fn default_partitions(
+    admin: &Admin,
+    committed: &Positions,
+) -> Result<BTreeMap<String, Vec<i32>>, Failure> {
+    let existing = admin.all_topics().await?;
+    let chosen = reset::default_partitions(&existing, committed.keys());
+    for (topic, partitions) in &chosen {
+        let count = existing.topics.get(topic).map_or(0, |info| info.partitions.len());
+        if count > partitions.len() {
+            note(&format!(
+                "this leaves out {} without a commit; --topic {} moves all of that topic",
+                counted(count - partitions.len(), "partition"),
+                shell_word(topic)
+            ));
+        }
+    }
+    Ok(chosen)
 }
 
 fn plan_failure(error: reset::Error) -> Failure {

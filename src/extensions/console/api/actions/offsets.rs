@@ -85,7 +85,7 @@ pub(super) async fn preview(call: &Call<'_>, body: &Value) -> Result<Value, Erro
         }
         (None, []) => {
             let existing = session.topics().await?;
-            target.default_partitions(&existing, current.keys())
+            reset::default_partitions(&existing, current.keys())
         }
         (None, _) => return Err(Error::BadRequest("partitions need a topic".to_owned())),
     };
