@@ -272,9 +272,10 @@ fn a_reset_counts_partitions_without_a_commit_and_names_its_zone() {
         output.all()
     };
     let skipping = ["will skip 900 records", "3 partitions without a commit"];
-    assert_has(said("group seek billing --to latest --dry-run"), &skipping);
+    assert_has(said("group seek billing --to latest --topic orders --dry-run"), &skipping);
+    assert_has(said("group seek billing --to latest"), &["leaves out 3 partitions"]);
     assert_eq!(site.describe("billing")["partitions"].as_array().map(Vec::len), Some(1));
-    let past = said("group seek billing --to @2020-01-01T02:00:00+02:00");
+    let past = said("group seek billing --topic orders --to @2020-01-01T02:00:00+02:00");
     assert!(past.contains("2020-01-01 00:00:00 UTC") && !past.contains("future"), "{past}");
     assert_has(site.cause("billing", "no_members"), &["has no members"]);
     assert_has(said("group seek billing --to @2099-01-01"), &["in the future", "skip 900 records"]);
@@ -318,7 +319,8 @@ fn each_cause_is_named_and_an_ordinary_group_has_none() {
         );
     };
     produce_aged("old");
-    let _at_the_end = Member::consumer(&site, "at-the-end", "old");
+    Member::consumer(&site, "at-the-end", "old").commit(0, 0);
+    let _never_committing = Member::consumer(&site, "tailing", "expiring");
     let mut forgetful = Member::consumer(&site, "forgetful", "expiring");
     forgetful.commit(0, 0);
     assert_eq!(site.describe("forgetful")["lag"], 0);
@@ -335,8 +337,10 @@ fn each_cause_is_named_and_an_ordinary_group_has_none() {
 
     WAIT.until("a warning", || site.finding("group_retention_near").contains("forgetful"));
     assert_eq!(site.metric("lag_records", "forgetful"), Some(500.0));
-    assert!(!site.finding("group_retention_near").contains("at-the-end"));
-    assert_eq!(site.metric("lag_records", "at-the-end"), None);
+    for group in ["at-the-end", "tailing"] {
+        assert!(!site.finding("group_retention_near").contains(group), "{group}");
+        assert_eq!(site.metric("lag_records", group), None, "{group}");
+    }
 
     WAIT.until("a stall", || {
         site.produce("busy", 0, 1);
@@ -360,7 +364,33 @@ fn each_cause_is_named_and_an_ordinary_group_has_none() {
     WAIT.until("a finding", || site.finding("group_records_deleted").contains("forgetful"));
     let finding = site.finding("group_records_deleted");
     assert!(finding.contains("500 offsets") && !finding.contains("at-the-end"), "{finding}");
+    assert!(!finding.contains("tailing"), "{finding}");
     assert_eq!(site.metric("deleted_unread_offsets", "forgetful"), Some(500.0));
+}
+
+#[test]
+#[ignore = "tests/tier long"]
+fn a_partition_without_a_commit_is_warned_of_after_a_restart() {
+    let mut site = Site::start(&[]);
+    site.run("topic create orders -p 2");
+    site.produce("orders", 1, 3);
+    let mut billing = Member::consumer(&site, "billing", "orders");
+    WAIT.until("an origin", || {
+        site.produce("orders", 1, 1);
+        site.describe("billing")["lag_at_least"].is_number()
+    });
+    site.produce("orders", 1, 500);
+    billing.commit(0, 0);
+    let lag = site.describe("billing")["lag_at_least"].clone();
+
+    assert!(site.node.terminate().success());
+    site.node.restart();
+    site.connect("billing");
+    WAIT.until("a measurement", || site.metric("lag_records", "billing").is_some());
+    assert_eq!(site.describe("billing")["lag_at_least"], lag);
+    site.run("topic delete-records orders:1 --before latest");
+    WAIT.until("a finding", || site.finding("group_records_deleted").contains("billing"));
+    assert_eq!(site.describe("billing")["deleted_unread"], lag);
 }
 
 #[test]

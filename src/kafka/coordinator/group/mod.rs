@@ -26,7 +26,7 @@
 //! | `share` | the membership of share groups (KIP-932) |
 //! | `streams` | the groups of Kafka Streams (KIP-1071) |
 //! | `offsets` | committed offsets: kept, fetched, expired |
-//! | `activity` | what explains a group's lag, and is not stored |
+//! | `activity` | what explains a group's lag |
 //! | `table` | the groups and offsets that the records describe |
 //! | `timers` | the timeouts of sessions and rebalances, and periodic work |
 //! | `dispatch` | requests that go to whichever protocol a group has |

@@ -25,7 +25,7 @@ pub(super) struct GroupTable {
     pub(super) offsets: Offsets,
     /// The estimated memory of the members of all groups, including classic groups' assignments.
     pub(super) members_bytes: usize,
-    /// What this coordinator has seen since it loaded the shard. No record has it.
+    /// What this coordinator has seen since it loaded the shard, and the origins that it inherited.
     pub(super) activity: ActivityLog,
 }
 

@@ -139,6 +139,9 @@ impl Lags {
             Some((at, self.next_records.lock().is_held(at, extents.get(&at.0)?)?))
         }));
         node.coordinators.observer().set_waiting(&waiting, GROUP_LAG_OFFSETS_MAX);
+        // A group without any commit keeps its position elsewhere, or needs none, as Kafka's
+        // console consumer does. It would raise alarms for as long as it runs.
+        group_offsets.retain(|offsets| offsets.has_commits);
 
         let mut cache = self.next_records.lock();
         cache.forget_unused();
@@ -319,6 +322,7 @@ mod tests {
                 topic: "t".into(),
                 topic_id: TopicId::ZERO,
                 has_members,
+                has_commits: true,
                 committed_at: TimestampMs(0),
                 partitions: Vec::new(),
                 has_unknown_origin: false,

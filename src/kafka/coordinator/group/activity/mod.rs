@@ -3,12 +3,13 @@
 //!
 //! Invariants:
 //! - No rule of a group protocol depends on it.
-//! - It is in memory alone, and begins anew after a failover. What it lacks is reported as unknown.
+//! - Apart from origins, it begins anew after a failover. What it lacks is reported as unknown.
 //! - It is bounded: origins and waits by a count for the whole node, and histories for each shard.
 //!
 //! | where | what |
 //! |---|---|
 //! | `origins` | where a group began in a partition in which it has no commit |
+//! | `saved` | how origins reach the next coordinator |
 //! | `waits` | how long a record has waited for a group |
 //! | `histories` | recent departures and rebalances |
 //! | `members` | who leaves and why, and the report on a group's members |
@@ -18,11 +19,14 @@ mod histories;
 mod members;
 mod origins;
 pub(super) mod roster;
+mod saved;
 #[cfg(test)]
 mod tests;
 mod waits;
 
-use super::record::{OffsetKey, Record};
+pub(super) use saved::SAVED_BYTES_MAX;
+
+use super::record::{OffsetKey, OffsetValue, Record};
 use super::table::{Group, GroupTable};
 use super::{Groups, Now, Topics};
 use histories::Histories;
@@ -61,7 +65,19 @@ pub(super) struct UncommittedTopic<'a> {
 impl ActivityLog {
     /// The estimated memory.
     pub(super) fn bytes(&self) -> usize {
-        (self.origins.count() + self.waits.count()) * ENTRY_BYTES + self.histories.bytes()
+        (self.origins.count() + self.waits.count()) * ENTRY_BYTES
+            + self.origins.saved_count() * (ENTRY_BYTES + SAVED_BYTES_MAX)
+            + self.histories.bytes()
+    }
+
+    /// See [`Origins::save`].
+    pub(super) fn save_origins(&self, key: &OffsetKey, value: &mut OffsetValue) {
+        self.origins.save(key, value);
+    }
+
+    /// See [`Origins::replay`].
+    pub(super) fn replay_offset(&mut self, key: &OffsetKey, value: Option<&OffsetValue>) {
+        self.origins.replay(key, value);
     }
 
     /// Notes a record that has just been written.

@@ -9,6 +9,8 @@
 //!   at which they have read nothing, but they do so in all of their partitions.
 
 use super::roster::Owned;
+use super::saved::{ENTRIES_MAX, Saved};
+use crate::group::record::{OffsetKey, OffsetValue};
 use purlin_admin_api::lag::Origin;
 use purlin_base::protocol::Str;
 use purlin_base::types::{Offset, PartitionId, PartitionIndex, TopicId};
@@ -33,6 +35,8 @@ pub(super) struct TopicOrigins {
     reads_older: bool,
     /// The members that are known to read older records.
     readers_of_older: BTreeSet<Str>,
+    /// What the previous coordinator knew.
+    inherited: Option<Saved>,
 }
 
 impl TopicOrigins {
@@ -45,6 +49,23 @@ impl TopicOrigins {
     /// Each tracked partition with its origin, if that is known. Some may have got a commit since.
     pub(super) fn partitions(&self) -> impl Iterator<Item = (PartitionIndex, Option<Origin>)> {
         self.slots.iter().map(|(index, slot)| (*index, self.origin(slot)))
+    }
+
+    /// The origins in the form that a commit carries. It is `None` if there are none, if one is not
+    /// known yet, or if too many partitions have older records that do not count.
+    fn to_saved(&self) -> Option<Saved> {
+        let lists_all = self.slots.len() <= ENTRIES_MAX;
+        let mut entries = Vec::new();
+        for (index, origin) in self.partitions() {
+            let Origin { start, from } = origin?;
+            if lists_all || start < from {
+                entries.push((index, from));
+            }
+            if entries.len() > ENTRIES_MAX {
+                return None;
+            }
+        }
+        (!self.slots.is_empty()).then_some(Saved { topic_id: self.id, entries })
     }
 
     /// Drops the partitions that have got a commit. Returns whether any are left.
@@ -72,11 +93,41 @@ pub(super) struct Origins {
     topics: BTreeMap<(Str, Str), TopicOrigins>,
     /// The number of topics and slots.
     count: usize,
+    /// What commits in the log say of the topics that are not tracked yet. An entry goes at the
+    /// latest with the group's offsets in its topic.
+    saved: BTreeMap<(Str, Str), Saved>,
 }
 
 impl Origins {
     pub(super) fn count(&self) -> usize {
         self.count
+    }
+
+    pub(super) fn saved_count(&self) -> usize {
+        self.saved.len()
+    }
+
+    /// Adds the origins of the group in this topic to a commit that is about to be written.
+    pub(super) fn save(&self, key: &OffsetKey, value: &mut OffsetValue) {
+        let topic = self.topics.get(&(key.group.clone(), key.topic.clone()));
+        let topic = topic.filter(|topic| topic.id == value.topic_id);
+        if let Some(saved) = topic.and_then(TopicOrigins::to_saved) {
+            saved.tag_record(value);
+        }
+    }
+
+    /// Applies the record of an offset. After a deletion, the group may begin anywhere again.
+    pub(super) fn replay(&mut self, key: &OffsetKey, value: Option<&OffsetValue>) {
+        let names = || (key.group.clone(), key.topic.clone());
+        let Some(value) = value else {
+            self.saved.remove(&names());
+            return;
+        };
+        if let Some(saved) = Saved::of(value)
+            && !self.topics.contains_key(&names())
+        {
+            self.saved.insert((key.group.detach(), key.topic.detach()), saved);
+        }
     }
 
     /// The topics of one group or of all, each with the group's name and its own, in that order.
@@ -113,6 +164,7 @@ impl Origins {
                 slots: BTreeMap::new(),
                 reads_older: false,
                 readers_of_older: BTreeSet::new(),
+                inherited: self.saved.remove(&key).filter(|saved| saved.topic_id == owned.topic.id),
             };
             self.topics.insert(key.clone(), topic);
         }
@@ -138,7 +190,10 @@ impl Origins {
         for topic in self.topics.values_mut() {
             for (index, slot) in topic.slots.iter_mut().filter(|(_, slot)| slot.origin.is_none()) {
                 let range = range_of(PartitionId::new(topic.id, *index));
-                slot.origin = range.map(|(start, from)| Origin { start, from });
+                slot.origin = range.map(|(start, end)| match &topic.inherited {
+                    Some(saved) => saved.origin(*index, start),
+                    None => Origin { start, from: end },
+                });
             }
         }
     }

@@ -225,6 +225,39 @@ fn a_new_coordinator_lists_the_partition_before_it_knows_an_origin() {
 }
 
 #[test]
+fn origins_outlast_several_coordinators() {
+    // The first commit shows that the group reads older records, or leaves that open.
+    for (first_commit, from) in [(120, 0), (310, 300)] {
+        for mut group in [Watched::consumer(300), Watched::classic(300)] {
+            group.end = 800;
+            group.commit(0, first_commit);
+            for _ in 0..2 {
+                group.script.fail_over();
+                group.measure();
+                assert_eq!(group.counts_from(1), Some(from));
+                group.commit(0, 800);
+            }
+        }
+    }
+}
+
+#[test]
+fn many_partitions_outlast_a_coordinator_only_if_all_their_records_count() {
+    for (end, from) in [(0, 0), (300, 800)] {
+        let mut group = Watched::empty(end);
+        group.script.create_topic("t", 40);
+        group.member = ("m".into(), 0);
+        group.beat();
+        group.follow();
+        group.end = 800;
+        group.commit(0, 800);
+        group.script.fail_over();
+        group.measure();
+        assert_eq!(group.counts_from(39), Some(from));
+    }
+}
+
+#[test]
 fn a_partition_stays_after_its_member_only_beside_commits() {
     for (commits, partitions) in [(true, 2), (false, 0)] {
         let mut group = Watched::consumer(0);

@@ -11,6 +11,7 @@ use super::store::{Author, OFFSET_BYTES, may_be_same_topic};
 use super::unread::UnreadCount;
 use super::{OffsetKey, OffsetValue, unknown_topic_error};
 use crate::group::Groups;
+use crate::group::activity::SAVED_BYTES_MAX;
 use crate::group::api::Response;
 use crate::group::record::Record;
 use crate::group::step::Step;
@@ -53,11 +54,11 @@ impl Groups {
                 false => step.topics.by_name(&topic.name),
             })
             .collect();
+        let bytes = record_bytes(&request, &topics);
+        let has_room_for_origins = bytes + topics.len() * SAVED_BYTES_MAX <= GROUP_COMMIT_BYTES_MAX;
         // An unknown topic gets its own error, which takes precedence over the group's.
         let group_error = match topics.iter().any(Option::is_some) {
-            true if record_bytes(&request, &topics) > GROUP_COMMIT_BYTES_MAX => {
-                Some(ErrorCode::InvalidCommitOffsetSize)
-            }
+            true if bytes > GROUP_COMMIT_BYTES_MAX => Some(ErrorCode::InvalidCommitOffsetSize),
             true if transaction.is_some() => {
                 self.check_txn_commit(version, &request, &topics).err()
             }
@@ -97,7 +98,8 @@ impl Groups {
                 .is_none_or(Group::is_empty_and_convertible),
         };
         let result = |(requested, topic): (&OffsetCommitTopic, &Option<Topic>)| {
-            let mut row = |row: &OffsetCommitPartition| {
+            let mut row = |(at, row): (usize, &OffsetCommitPartition)| {
+                let saves_origins = at == 0 && has_room_for_origins;
                 let error_code = match (topic, group_error) {
                     (None, _) => unknown_topic_error(by_id),
                     (Some(topic), _) if !topic.has(row.partition_index) => {
@@ -112,10 +114,12 @@ impl Groups {
                                 row,
                             ) =>
                     {
-                        self.commit_offset(step, &commit, topic, row)
+                        self.commit_offset(step, &commit, topic, row, saves_origins)
                     }
                     (_, Some(error)) => error,
-                    (Some(topic), None) => self.commit_offset(step, &commit, topic, row),
+                    (Some(topic), None) => {
+                        self.commit_offset(step, &commit, topic, row, saves_origins)
+                    }
                 };
                 let partition_index = row.partition_index;
                 OffsetCommitPartitionResult { partition_index, error_code, ..Default::default() }
@@ -123,7 +127,7 @@ impl Groups {
             OffsetCommitTopicResult {
                 name: requested.name.clone(),
                 topic_id: requested.topic_id,
-                partitions: requested.partitions.iter().map(&mut row).collect(),
+                partitions: requested.partitions.iter().enumerate().map(&mut row).collect(),
                 ..Default::default()
             }
         };
@@ -218,13 +222,16 @@ impl Groups {
         }
     }
 
-    /// Writes the offset of one partition, and returns that partition's error code.
+    /// Writes the offset of one partition, and returns that partition's error code. With
+    /// `saves_origins`, the record also tells where the group began in the topic's partitions that
+    /// have no commit.
     fn commit_offset(
         &mut self,
         step: &mut Step<'_>,
         commit: &Commit,
         topic: &Topic,
         row: &OffsetCommitPartition,
+        saves_origins: bool,
     ) -> ErrorCode {
         let metadata = row.committed_metadata.clone().unwrap_or_default();
         if metadata.len() > self.config.offset_metadata_bytes_max {
@@ -294,6 +301,9 @@ impl Groups {
             // What was deleted while the partition had no commit stays counted.
             let start = step.topics.log_start(topic.id, partition);
             UnreadCount::NONE.accumulate(from, start, &mut value);
+        }
+        if saves_origins {
+            self.table.activity.save_origins(&key, &mut value);
         }
         // The offset was lowered above if the member had read further in the source cluster than
         // the mirror had copied (the fork). The lower offset is stored, and the member gets

@@ -44,6 +44,8 @@ pub struct TopicOffsets {
     pub topic_id: TopicId,
     /// Whether the group has members that subscribe to this topic.
     pub has_members: bool,
+    /// Whether the group has committed in any topic. Some consumers never do.
+    pub has_commits: bool,
     /// The time of the latest commit, not counting offsets that a mirror copied.
     pub committed_at: TimestampMs,
     /// The partitions with a commit, and then those that the group reads without one.
@@ -186,6 +188,7 @@ impl GroupTable {
             topic: topic.clone(),
             topic_id,
             has_members: self.groups.get(group).is_some_and(has_subscribers),
+            has_commits: self.offsets.has_any(group),
             committed_at: TimestampMs::NONE,
             partitions: Vec::new(),
             has_unknown_origin: false,

@@ -167,6 +167,7 @@ impl Groups {
     pub(crate) fn replay_marker(&mut self, producer_id: ProducerId, commit: bool) {
         let commit = commit || Mutant::AbortedOffsetsApplied.is_active();
         for (key, value) in self.table.offsets.pending.complete(producer_id, commit) {
+            self.table.activity.replay_offset(&key, Some(&value));
             self.table.offsets.store.set(&key, &value);
             self.table.ensure_group(&key.group);
         }
@@ -176,6 +177,7 @@ impl Groups {
 impl GroupTable {
     /// Applies a record of an offset. The first one makes the group, if there is none.
     pub(super) fn replay_offset(&mut self, key: OffsetKey, value: Option<OffsetValue>) {
+        self.activity.replay_offset(&key, value.as_ref());
         let Some(value) = value else {
             self.offsets.pending.remove(&key);
             return self.offsets.store.remove(&key);
