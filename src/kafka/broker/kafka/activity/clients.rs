@@ -1,12 +1,12 @@
 //! The clients that are connected, and those that have left lately.
 //!
-//! A client is *brief* if it came once, and left after a few requests. A user and host may leave
-//! only so many brief clients behind. Further ones are added up as one client without an id, so
-//! that a flood of new ids is one row, and displaces nobody.
+//! A client is *brief* if it came once, and left after a few requests and bytes. A user and host
+//! may leave only so many brief clients behind. Further ones are added up as one client without an
+//! id, so that a flood of new ids is one row, and displaces nobody.
 
 use super::Counts;
 use super::counts::SharedCounts;
-use super::key::{self, Key, Kind, Rows};
+use super::key::{self, ClientDigest, Key, Kind, Rows};
 use ahash::HashMap;
 use purlin_admin_api::load::{ClientHash, ClientKey, WINDOW_MS_MAX};
 use purlin_base::env::sync::Mutex;
@@ -18,8 +18,10 @@ use std::sync::Arc;
 pub(super) const CLIENT_ID_BYTES_MAX: usize = 255;
 /// The most brief clients of one user and host that are remembered by their ids, in each minute.
 const BRIEF_IDS_PER_MINUTE_MAX: u32 = 32;
-/// A client with fewer requests may be brief.
-const BRIEF_REQUESTS_BELOW: u64 = 20;
+/// A client with this many requests is busy, and so never brief.
+const BUSY_REQUESTS_MIN: u64 = 20;
+/// So is a client that has written and read this many bytes.
+const BUSY_BYTES_MIN: u64 = 256 * 1024;
 /// The most pairs of user and host whose brief clients are counted in one minute.
 const BRIEF_SOURCES_MAX: usize = 256;
 /// The memory of a client's entry, without its texts.
@@ -29,7 +31,7 @@ const ENTRY_BYTES: usize = size_of::<Client>() + 2 * size_of::<(Arc<ClientKey>, 
 #[derive(Debug)]
 pub(super) struct Client {
     pub(super) key: Arc<ClientKey>,
-    pub(super) hash: ClientHash,
+    pub(super) digest: ClientDigest,
     /// Its traffic since the last tick.
     pub(super) counts: SharedCounts,
     pub(super) labels: Mutex<Labels>,
@@ -54,6 +56,10 @@ pub(super) struct Entry {
     pub(super) left_ms: Option<u64>,
     /// Its requests up to the last tick.
     requests: u64,
+    /// The bytes that it has written and read up to the last tick.
+    record_bytes: u64,
+    /// Whether it had many requests or bytes when it last left.
+    was_busy: bool,
     /// Whether it has come back after leaving.
     has_returned: bool,
     /// Its part of `Clients::departed_bytes`.
@@ -61,10 +67,14 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    /// Whether the client is brief, if it leaves with this traffic since the last tick.
-    fn is_brief(&self, pending: &Counts) -> bool {
-        let has_id = self.client.key.client_id.is_some();
-        has_id && !self.has_returned && self.requests + pending.requests < BRIEF_REQUESTS_BELOW
+    /// Whether the client is busy, with this traffic since the last tick.
+    fn is_busy(&self, pending: &Counts) -> bool {
+        self.requests + pending.requests >= BUSY_REQUESTS_MIN
+            || self.record_bytes + pending.bytes() >= BUSY_BYTES_MIN
+    }
+
+    fn is_brief(&self) -> bool {
+        self.client.key.client_id.is_some() && !self.has_returned && !self.was_busy
     }
 
     fn bytes(&self) -> usize {
@@ -118,7 +128,7 @@ impl Clients {
         let entry = self.entries.entry(Arc::new(key)).or_insert_with_key(|key| Entry {
             client: Arc::new(Client {
                 key: Arc::clone(key),
-                hash: ClientHash::of(key),
+                digest: ClientDigest::of(key),
                 counts: SharedCounts::default(),
                 labels: Mutex::default(),
             }),
@@ -127,6 +137,8 @@ impl Clients {
             connected_ms: now_ms,
             left_ms: None,
             requests: 0,
+            record_bytes: 0,
+            was_busy: false,
             has_returned: false,
             departed_bytes: 0,
         });
@@ -143,7 +155,8 @@ impl Clients {
         entry.connections -= 1;
         if entry.connections == 0 {
             let pending = client.counts.take();
-            if entry.is_brief(&pending) && !self.admit_brief(&client.key, now_ms) {
+            entry.was_busy = entry.is_busy(&pending);
+            if entry.is_brief() && !self.admit_brief(&client.key, now_ms) {
                 let others = self.attach(key::other_ids(&client.key), entry.address, now_ms);
                 others.counts.add(pending);
                 let labels = client.labels.lock().clone();
@@ -168,6 +181,7 @@ impl Clients {
             let counts = entry.client.counts.take();
             if counts != Counts::default() {
                 entry.requests += counts.requests;
+                entry.record_bytes += counts.bytes();
                 add(Key::Client(Arc::clone(key)), counts);
             }
             let is_expired = entry.left_ms.is_some_and(|left_ms| left_ms + WINDOW_MS_MAX < now_ms);
@@ -197,11 +211,11 @@ impl Clients {
         *count <= BRIEF_IDS_PER_MINUTE_MAX
     }
 
-    /// Forgets a quarter of the clients that have left: those with few requests, and then the
+    /// Forgets a quarter of the clients that have left: those that were not busy, and then the
     /// oldest.
     fn make_room(&mut self) {
         let mut departed = Vec::from_iter(self.entries.values().filter_map(|entry| {
-            let rank = (entry.requests >= BRIEF_REQUESTS_BELOW, entry.left_ms?);
+            let rank = (entry.was_busy, entry.left_ms?);
             Some((rank, Arc::clone(&entry.client.key)))
         }));
         departed.sort_dyn_by(|a, b| a.0.cmp(&b.0));
@@ -266,13 +280,13 @@ mod tests {
         for number in 0..10_000 {
             visit(&mut clients, key(&format!("flood-{number}"), "h"), 2, 1);
         }
-        visit(&mut clients, key("busy", "h"), BRIEF_REQUESTS_BELOW, 2);
+        visit(&mut clients, key("busy", "h"), BUSY_REQUESTS_MIN, 2);
         visit(&mut clients, key("neighbour", "other host"), 1, 2);
         let rows = collect(&mut clients, 3);
         let requests = |key: ClientKey| rows[&Key::Client(Arc::new(key))].requests;
         assert_eq!(requests(key::other_ids(&key("", "h"))), 2 * (10_000 - 31));
         assert_eq!(requests(key("earlier", "h")), 1);
-        assert_eq!(requests(key("busy", "h")), BRIEF_REQUESTS_BELOW);
+        assert_eq!(requests(key("busy", "h")), BUSY_REQUESTS_MIN);
         assert_eq!(requests(key("neighbour", "other host")), 1);
         assert_eq!(clients.entries().count(), 32 + 3);
 
@@ -281,17 +295,37 @@ mod tests {
     }
 
     #[test]
+    fn one_large_request_keeps_a_client_apart_from_the_changing_ids_of_its_host() {
+        let mut clients = Clients::new(64 * 1024);
+        for number in 0..100 {
+            visit(&mut clients, key(&format!("flood-{number}"), "h"), 1, 0);
+        }
+        for (id, bytes_in, outlasts_a_tick) in [
+            ("large", BUSY_BYTES_MIN, false),
+            ("lingering", BUSY_BYTES_MIN, true),
+            ("small", BUSY_BYTES_MIN - 1, false),
+        ] {
+            let client = clients.attach(key(id, "h"), ADDRESS, 1);
+            client.counts.add(Counts { requests: 1, bytes_in, ..Counts::default() });
+            if outlasts_a_tick {
+                collect(&mut clients, 1);
+            }
+            clients.detach(&client, 1);
+            assert_eq!(clients.entries.contains_key(&key(id, "h")), id != "small", "{id}");
+        }
+    }
+
+    #[test]
     fn a_flood_from_many_hosts_stays_within_the_bound_and_is_still_counted() {
         const BYTES_MAX: usize = 64 * 1024;
         let mut clients = Clients::new(BYTES_MAX);
         visit(&mut clients, key("busy", "h"), 1_000, 0);
-        collect(&mut clients, 0);
         for number in 0..5_000 {
             visit(&mut clients, key("flood", &format!("host-{number}")), 1, number);
             assert!(clients.departed_bytes() <= BYTES_MAX);
         }
         assert!(clients.entries.contains_key(&key("busy", "h")));
         let rows = collect(&mut clients, 5_000);
-        assert_eq!(rows.values().map(|counts| counts.requests).sum::<u64>(), 5_000);
+        assert_eq!(rows.values().map(|counts| counts.requests).sum::<u64>(), 6_000);
     }
 }

@@ -11,6 +11,7 @@
 use super::Counts;
 use ahash::HashMap;
 use purlin_admin_api::load::{ClientHash, ClientKey};
+use purlin_base::types::hash::fnv1a;
 use purlin_base::types::{PartitionIndex, TopicName};
 use std::hash::Hash;
 use std::sync::Arc;
@@ -32,10 +33,28 @@ pub(super) enum Key<T = TopicName> {
     /// The requests that name a group.
     Group(Arc<str>),
     /// A client's fetches from a topic.
-    Reads(ClientHash, T),
+    Reads(ClientDigest, T),
     /// A client's requests as a member of a group or, with a topic, its commits for that topic.
-    Member(ClientHash, Arc<str>, Option<T>),
+    Member(ClientDigest, Arc<str>, Option<T>),
     Rest(Kind),
+}
+
+/// Stands for a client in the rows that requests look up, so that they need not hash its texts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct ClientDigest {
+    /// A guess of the client's texts can be checked against this, so it is as secret as they are.
+    pub(super) hash: ClientHash,
+    user_hash: u64,
+}
+
+impl ClientDigest {
+    pub(super) fn of(key: &ClientKey) -> Self {
+        Self { hash: ClientHash::of(key), user_hash: fnv1a(key.user.bytes()) }
+    }
+
+    pub(super) fn belongs_to(&self, user: &str) -> bool {
+        self.user_hash == fnv1a(user.bytes())
+    }
 }
 
 /// The rows of one kind do not overlap, so they can be added up.

@@ -5,9 +5,11 @@
 
 use super::Activity;
 use super::clients::Entry;
-use super::key::{Key, Kind};
+use super::history::History;
+use super::key::{ClientDigest, Key, Kind};
 use super::slowest::Slow;
 use super::stages::Replica;
+use ahash::HashSet;
 use purlin_admin_api::load::{self, ClientKey, ROWS_MAX, Rates, Row, Sample, Sort, Subject, View};
 use purlin_admin_api::slow::{self, WaitedFor};
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
@@ -52,10 +54,16 @@ impl Report<'_> {
             View::Clients => Kind::Clients,
             View::Groups => Kind::Groups,
         };
+        let membership_ms = query.window_ms.saturating_add(MEMBERSHIP_MS);
+        let foreign = match query.view {
+            View::Groups => self.foreign_groups(&history, membership_ms),
+            _ => HashSet::default(),
+        };
         let mut sample = Sample::default();
         let mut rows = Vec::new();
         for (key, rates) in history.rates(kind, query.window_ms) {
-            if self.is_shown(key, query.topic.as_deref()) {
+            let is_foreign = matches!(key, Key::Group(group) if foreign.contains(group));
+            if !is_foreign && self.is_shown(key, query.topic.as_deref()) {
                 match subject(key) {
                     Some(subject) => rows.push(Row { subject, rates }),
                     None => sample.others += rates,
@@ -79,14 +87,14 @@ impl Report<'_> {
             for (key, rates) in busiest(Kind::Reads, query.window_ms) {
                 if let Key::Reads(client, topic) = key {
                     let topic = topic.to_string();
-                    sample.reads.push(load::Reads { client: *client, topic, rates });
+                    sample.reads.push(load::Reads { client: client.hash, topic, rates });
                 }
             }
-            for (key, _) in busiest(Kind::Members, query.window_ms.saturating_add(MEMBERSHIP_MS)) {
+            for (key, _) in busiest(Kind::Members, membership_ms) {
                 if let Key::Member(client, group, topic) = key {
                     let topic = topic.as_ref().map(TopicName::to_string);
                     let group = group.to_string();
-                    sample.members.push(load::Member { client: *client, group, topic });
+                    sample.members.push(load::Member { client: client.hash, group, topic });
                 }
             }
         }
@@ -135,6 +143,25 @@ impl Report<'_> {
         slow::Requests { requests: wanted.take(query.limit.min(ROWS_MAX)).collect() }
     }
 
+    /// The groups of whose members the reader may see none. Their rows would lack all reads, and
+    /// so show a busy group as idle.
+    fn foreign_groups(&self, history: &History, window_ms: u64) -> HashSet<Arc<str>> {
+        let mut foreign = HashSet::default();
+        let mut known = Vec::new();
+        for key in history.rates(Kind::Members, window_ms).into_keys() {
+            let Key::Member(client, group, _) = key else { continue };
+            if self.may_see_digest(client) {
+                known.push(group);
+            } else {
+                foreign.insert(Arc::clone(group));
+            }
+        }
+        for group in known {
+            foreign.remove(group);
+        }
+        foreign
+    }
+
     /// Whether the reader may see a row, and it is not about another topic than `only_topic`.
     fn is_shown(&self, key: &Key, only_topic: Option<&str>) -> bool {
         let is_topic_shown = |topic: &TopicName| {
@@ -142,14 +169,16 @@ impl Report<'_> {
                 && self.reader.may_describe_topic(topic.as_str())
         };
         match key {
-            Key::Partition(topic, _)
-            | Key::OtherPartitions(topic)
-            | Key::Topic(topic)
-            | Key::Reads(_, topic) => is_topic_shown(topic),
+            Key::Partition(topic, _) | Key::OtherPartitions(topic) | Key::Topic(topic) => {
+                is_topic_shown(topic)
+            }
+            Key::Reads(client, topic) => self.may_see_digest(client) && is_topic_shown(topic),
             Key::Client(client) => self.may_see_client(client),
             Key::Group(group) => self.reader.may_describe_group(group),
-            Key::Member(_, group, topic) => {
-                self.reader.may_describe_group(group) && topic.as_ref().is_none_or(is_topic_shown)
+            Key::Member(client, group, topic) => {
+                self.may_see_digest(client)
+                    && self.reader.may_describe_group(group)
+                    && topic.as_ref().is_none_or(is_topic_shown)
             }
             Key::Rest(Kind::Clients) => self.reader.may_describe_cluster(),
             // It is no longer known whose traffic this is.
@@ -160,6 +189,10 @@ impl Report<'_> {
 
     fn may_see_client(&self, client: &ClientKey) -> bool {
         client.user == self.reader.user() || self.reader.may_describe_cluster()
+    }
+
+    fn may_see_digest(&self, client: &ClientDigest) -> bool {
+        client.belongs_to(self.reader.user()) || self.reader.may_describe_cluster()
     }
 
     fn client(&self, entry: &Entry, rates: Rates, now_ms: u64) -> load::Client {

@@ -172,6 +172,27 @@ fn a_user_sees_only_what_it_may_describe_in_rows_limits_and_sums() {
 }
 
 #[test]
+fn the_view_of_groups_reveals_no_client_of_another_user() {
+    let node = Node::with_partitions(1);
+    let read = (PartitionIndex(0), Counts { bytes_out: 700, ..Counts::default() });
+    // Ann may describe the topic and both groups. Bob has also committed for her own group once.
+    for (user, group) in [("ann", "ann-own"), ("bob", "ann-foreign")] {
+        let meter = node.connect();
+        begin(&meter, ApiKey::Heartbeat, user, "reader").member_of(group, []);
+        begin(&meter, ApiKey::Fetch, user, "reader").traffic(node.topic("ann"), 700, [read]);
+    }
+    begin(&node.connect(), ApiKey::OffsetCommit, "bob", "tool").member_of("ann-own", []);
+
+    let whole = node.load(&ADMIN, View::Groups, Sort::Bytes, 9);
+    assert_eq!([whole.rows.len(), whole.reads.len(), whole.members.len()], [2, 2, 3]);
+    let own = node.load(&User("ann"), View::Groups, Sort::Bytes, 9);
+    assert_eq!([own.rows.len(), own.reads.len(), own.members.len()], [1, 1, 1]);
+    let hers = load::ClientHash::of(&node.clients(&User("ann")).clients[0].key);
+    assert_eq!([own.reads[0].client, own.members[0].client], [hers, hers]);
+    assert_eq!(own.rows[0].subject, Subject::Group { group: "ann-own".to_owned() });
+}
+
+#[test]
 fn fetches_on_one_node_count_for_the_group_that_another_coordinates() {
     let [leader, coordinator] = [(); 2].map(|()| Node::with_partitions(1));
     let read = (PartitionIndex(0), Counts { bytes_out: 700, ..Counts::default() });
