@@ -11,6 +11,7 @@ use purlin_base::types::mutant::Mutant;
 use purlin_base::types::{LeaderEpoch, Offset};
 use purlin_storage::{IncomingBatch, KeyError, Origin};
 use smallvec::SmallVec;
+use std::cell::Cell;
 use std::future::poll_fn;
 use std::sync::{Arc, Weak};
 use tokio::time::{Instant, timeout_at};
@@ -44,6 +45,29 @@ impl CommitWatch {
     pub fn finish(self) -> Option<CommitWait> {
         self.0.take_wait()
     }
+}
+
+tokio::task_local! {
+    /// The longest wait so far of the work that [`watch_commits`] runs.
+    static LONGEST_WAIT: Cell<Option<Box<CommitWait>>>;
+}
+
+/// Runs `work`, and describes its longest wait in [`Partition::committed`]. The waits of tasks that
+/// it spawns are left out.
+pub async fn watch_commits<T>(work: impl Future<Output = T>) -> (T, Option<Box<CommitWait>>) {
+    let watched = async move {
+        let result = work.await;
+        (result, LONGEST_WAIT.with(Cell::take))
+    };
+    LONGEST_WAIT.scope(Cell::new(None), watched).await
+}
+
+/// Reports a wait that has ended to [`watch_commits`], if that runs the caller.
+fn report_wait(watch: CommitWatch) {
+    let _ = LONGEST_WAIT.try_with(|longest| {
+        let waits = longest.take().into_iter().chain(watch.finish().map(Box::new));
+        longest.set(waits.max_by_key(|wait| wait.waited));
+    });
 }
 
 impl Group {
@@ -160,7 +184,10 @@ impl Partition {
             inner.check_leader(LeaderEpoch::NONE)?;
             group.join(self, &mut inner, appended);
         }
-        group.commit(deadline).await.collect()
+        let watch = group.watch();
+        let outcomes = group.commit(deadline).await;
+        watch.into_iter().for_each(report_wait);
+        outcomes.collect()
     }
 
     /// Waits until every record below `offsets.log_end` is committed.

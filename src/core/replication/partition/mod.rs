@@ -91,7 +91,7 @@ pub use corruption::LogSummary;
 pub use error::Error;
 pub use follow::{Applied, FollowError, LeaderResponse};
 pub use followers::{ReplicaFetch, ReplicaFetchResult, ReplicaRecords};
-pub use group::{CommitWatch, Group, Written};
+pub use group::{CommitWatch, Group, Written, watch_commits};
 pub use lifecycle::{Assignment, OpenOptions};
 pub use offsets::{ListedOffset, OffsetSpec, Offsets};
 pub use position::FetchPosition;

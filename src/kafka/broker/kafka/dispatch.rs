@@ -185,8 +185,13 @@ impl Requests {
         if key == ApiKey::Produce {
             self.producer_count_guard.get_or_init(|| self.broker.hooks.sockets.count_producer());
         }
-        let handler =
-            async { Ok::<_, String>(apis::route(key, &self.broker, &call, reader)?.await) };
+        let handler = async {
+            let mut handling = apis::route(key, &self.broker, &call, reader)?;
+            if !matches!(key, ApiKey::Produce | ApiKey::Fetch) {
+                handling = call.trace.watch(handling);
+            }
+            Ok::<_, String>(handling.await)
+        };
         let outcome = call.quotas.timed(handler).await;
         call.trace.handled(matches!(outcome, Err(_) | Ok(Outcome::Close(_))));
         let outcome = outcome?;

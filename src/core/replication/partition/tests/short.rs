@@ -217,6 +217,23 @@ async fn a_silent_follower_is_named_after_a_timeout_and_after_it_has_left_the_is
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn watched_work_tells_its_longest_wait_for_a_commit() {
+    let trio = Trio::new();
+    let partition = &trio.leader.partition;
+    let appended = partition.append(batch(None, &["a"]), Acks::All).expect("appended");
+    let work = async {
+        for wait_ms in [100, 900, 200] {
+            let deadline = tokio::time::Instant::now() + Duration::from_millis(wait_ms);
+            assert!(partition.committed(&appended, deadline).await.is_err());
+        }
+    };
+    let wait = watch_commits(work).await.1.expect("it has waited");
+    assert!((900..1_000).contains(&wait.waited.as_millis()), "{:?}", wait.waited);
+    assert_eq!(times_ms(&wait), [None; 3]);
+    assert!(watch_commits(std::future::ready(())).await.1.is_none());
+}
+
 #[test]
 fn a_second_append_shares_the_sync_that_the_first_has_prepared() {
     let mut trio = Trio::new();

@@ -6,7 +6,8 @@
 //! ```
 //!
 //! The stages do not overlap. So `sync` is only the part of the sync that outlasts the appends, and
-//! `followers` the part of their time that outlasts the sync.
+//! `followers` the part of their time that outlasts the sync. Any request but a produce waits for
+//! its commit within its handler, and that wait is taken out of `handling`.
 
 use purlin_admin_api::slow::Stage;
 use purlin_base::protocol::ApiKey;
@@ -75,28 +76,19 @@ impl Stages {
         stages.add(Stage::Memory, times.memory);
         stages.add(Stage::Throttle, times.throttle);
         let handled = times.handled.unwrap_or(now);
-        let work = (handled - times.received).saturating_sub(times.paused);
+        let mut work = (handled - times.received).saturating_sub(times.paused);
+        if let Some(commit) = commit.filter(|_| api != ApiKey::Produce) {
+            stages.add_commit(commit, commit.began);
+            work = work.saturating_sub(commit.waited);
+        }
         match api {
             ApiKey::Produce => stages.add(Stage::Append, work),
             // These wait for the group's other members.
             ApiKey::JoinGroup | ApiKey::SyncGroup => {}
             _ => stages.add(Stage::Handling, work),
         }
-        let ready = match commit {
-            Some(commit) => {
-                let ended = handled.max(commit.began + commit.waited);
-                let own = commit.replicas.iter().find(|time| time.follower.is_none());
-                let synced = match own.map(|time| time.after) {
-                    None => handled,
-                    Some(Some(after)) if commit.replicas.len() > 1 => {
-                        (commit.began + after).clamp(handled, ended)
-                    }
-                    Some(_) => ended,
-                };
-                stages.add(Stage::Sync, synced - handled);
-                stages.add(Stage::Followers, ended - synced);
-                ended
-            }
+        let ready = match commit.filter(|_| api == ApiKey::Produce) {
+            Some(commit) => stages.add_commit(commit, handled),
             None => {
                 let ready = times.responded.map_or(handled, |responded| responded.max(handled));
                 stages.add(Stage::Handling, ready - handled);
@@ -107,6 +99,22 @@ impl Stages {
             stages.add(Stage::Send, now - ready);
         }
         stages
+    }
+
+    /// Adds the part of a wait for a commit that came after `from`, and returns its end.
+    fn add_commit(&mut self, commit: &CommitWait, from: Instant) -> Instant {
+        let ended = from.max(commit.began + commit.waited);
+        let own = commit.replicas.iter().find(|time| time.follower.is_none());
+        let synced = match own.map(|time| time.after) {
+            None => from,
+            Some(Some(after)) if commit.replicas.len() > 1 => {
+                (commit.began + after).clamp(from, ended)
+            }
+            Some(_) => ended,
+        };
+        self.add(Stage::Sync, synced - from);
+        self.add(Stage::Followers, ended - synced);
+        ended
     }
 
     pub(super) fn add(&mut self, stage: Stage, time: Duration) {
@@ -134,12 +142,12 @@ impl Stages {
     /// the commit waited mostly for something else, such as a change of the ISR.
     pub(super) fn waited_for(&self, commit: &CommitWait) -> Option<Replica> {
         let waited = self.get(Stage::Sync) + self.get(Stage::Followers);
-        let others = [Stage::Memory, Stage::Append, Stage::Send].map(|stage| self.get(stage));
+        let others = [Stage::Memory, Stage::Handling, Stage::Append, Stage::Send];
         // If several replicas never had the write, the leader's own disk is named.
         let rank =
             |time: &&ReplicaTime| (time.after.unwrap_or(Duration::MAX), time.follower.is_none());
         let slowest = commit.replicas.iter().max_by_key(rank)?;
-        let is_cause = others.into_iter().all(|time| time <= waited)
+        let is_cause = others.into_iter().all(|stage| self.get(stage) <= waited)
             && slowest.after.is_none_or(|after| after >= commit.waited / 2);
         is_cause.then(|| Replica::of(slowest))
     }
@@ -198,6 +206,18 @@ pub(super) mod tests {
         assert_eq!(explain(610, &[Some(10), Some(9), Some(9)]), (by_follower, None));
         for times_ms in [&[Some(610), Some(9), Some(9)][..], &[Some(609)], &[None, None]] {
             assert_eq!(explain(610, times_ms), (by_disk.clone(), Some(Replica::OwnDisk)));
+        }
+    }
+
+    #[test]
+    fn a_coordinators_request_names_a_replica_only_if_its_commit_took_longest() {
+        let commit = commit(610, &[Some(10), Some(9), Some(610)]);
+        for (handling_ms, cause) in [(4, Some(Replica::Follower(NodeId(3)))), (900, None)] {
+            let end = commit.began + commit.waited + ms(handling_ms);
+            let times = Times { handled: Some(end), ..Times::new(commit.began, ms(0)) };
+            let stages = Stages::of(ApiKey::EndTxn, &times, Some(&commit), end);
+            let expected = format!("handling:{handling_ms}ms,sync:10ms,followers:600ms");
+            assert_eq!((stages.to_string(), stages.waited_for(&commit)), (expected, cause));
         }
     }
 

@@ -9,12 +9,14 @@ use super::slowest::{SLOW_MS_MIN, Slow};
 use super::stages::{Stages, Times};
 use super::suspects::WAIT_MS_MIN;
 use super::{Counts, Meter};
+use crate::kafka::outcome::Outcome;
+use futures::future::BoxFuture;
 use purlin_base::env::sync::Mutex;
 use purlin_base::metrics;
 use purlin_base::protocol::{ApiKey, ErrorCode};
 use purlin_base::types::{PartitionId, PartitionIndex, TopicId};
 use purlin_metadata::limits::GROUP_NAME_BYTES_MAX;
-use purlin_replication::partition::{CommitWait, CommitWatch};
+use purlin_replication::partition::{CommitWait, CommitWatch, watch_commits};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -38,7 +40,10 @@ struct Notes {
     counts: Counts,
     /// The partition with the most bytes, and their number.
     largest: Option<(PartitionId, u64)>,
+    /// A produce's wait for its commits, which follows its handler.
     commit: Option<CommitWatch>,
+    /// The longest wait for a commit within the handler of any other request.
+    handler_commit: Option<Box<CommitWait>>,
     error: Option<ErrorCode>,
     /// Whether the request has made its connection close.
     is_rejected: bool,
@@ -58,6 +63,7 @@ impl Trace {
             counts: Counts::default(),
             largest: None,
             commit: None,
+            handler_commit: None,
             error: None,
             is_rejected: false,
             group: None,
@@ -74,7 +80,8 @@ impl Trace {
     /// The handler has returned. The response may still wait for a commit.
     pub(crate) fn handled(&self, is_rejected: bool) {
         self.note(|notes| {
-            notes.times.handled = Some(notes.times.responded.unwrap_or_else(Instant::now));
+            let known = notes.times.handled.or(notes.times.responded);
+            notes.times.handled = Some(known.unwrap_or_else(Instant::now));
             notes.is_rejected = is_rejected;
         });
     }
@@ -92,9 +99,24 @@ impl Trace {
         self.note(|notes| notes.times.throttle += delay);
     }
 
-    /// The response waits for the commit of the request's writes.
-    pub(crate) fn awaits(&self, commit: Option<CommitWatch>) {
-        self.note(|notes| notes.commit = commit);
+    /// From `now` on, a produce's response only waits for the commit of its writes.
+    pub(crate) fn awaits(&self, commit: Option<CommitWatch>, now: Instant) {
+        self.note(|notes| {
+            notes.commit = commit;
+            notes.times.handled = Some(now);
+        });
+    }
+
+    /// Notes for which replica `handler` waits, if a coordinator stores something for it.
+    pub(in crate::kafka) fn watch<'a>(
+        &'a self,
+        handler: BoxFuture<'a, Outcome>,
+    ) -> BoxFuture<'a, Outcome> {
+        Box::pin(async move {
+            let (outcome, commit) = watch_commits(handler).await;
+            self.note(|notes| notes.handler_commit = commit);
+            outcome
+        })
     }
 
     /// Until the result is dropped, the handler waits because its client has asked for that.
@@ -133,7 +155,7 @@ impl Trace {
         let group = request.notes.lock().group.clone();
         let Some((attachment, group)) = request.attachment.as_ref().zip(group) else { return };
         for topic in committed.into_iter().map(Some).chain([None]) {
-            let key = Key::Member(attachment.client.hash, Arc::clone(&group), topic);
+            let key = Key::Member(attachment.client.digest, Arc::clone(&group), topic);
             request.meter.activity().live.add(key, Counts { requests: 1, ..Counts::default() });
         }
     }
@@ -226,7 +248,7 @@ impl Drop for TopicTraffic<'_> {
         if let Some(attachment) =
             request.attachment.as_ref().filter(|_| request.api == ApiKey::Fetch)
         {
-            live.add(Key::Reads(attachment.client.hash, self.id), counts);
+            live.add(Key::Reads(attachment.client.digest, self.id), counts);
         }
         let mut notes = request.notes.lock();
         notes.counts += counts;
@@ -241,6 +263,7 @@ impl Drop for Request {
         let now = Instant::now();
         let notes = self.notes.get_mut();
         let commit = notes.commit.take().and_then(CommitWatch::finish);
+        let commit = commit.or_else(|| notes.handler_commit.take().map(|commit| *commit));
         let stages = Stages::of(self.api, &notes.times, commit.as_ref(), now);
         metrics::request_stages(stages.iter());
         let Some(attachment) = &self.attachment else { return };
@@ -271,7 +294,8 @@ impl Request {
     ) {
         let activity = self.meter.activity();
         let is_long = |commit: &&CommitWait| commit.waited >= Duration::from_millis(WAIT_MS_MIN);
-        if let Some(commit) = commit.filter(is_long) {
+        // Other requests may begin to wait long after the append, which distorts the times.
+        if let Some(commit) = commit.filter(is_long).filter(|_| self.api == ApiKey::Produce) {
             activity.suspects.lock().note(activity.ms_at(commit.began), commit);
         }
         let ended_ms = activity.ms_at(now);

@@ -162,8 +162,9 @@ pub(in crate::kafka) async fn handle(
         return Outcome::ResponseFrame(call.response::<ProduceRequest>(&response));
     }
     let wait_ms = request.timeout_ms.clamp(0, limits::PRODUCE_WAIT_MS_MAX).unsigned_abs();
-    let deadline = Instant::now() + Duration::from_millis(u64::from(wait_ms));
-    call.trace.awaits(group.watch());
+    let now = Instant::now();
+    let deadline = now + Duration::from_millis(u64::from(wait_ms));
+    call.trace.awaits(group.watch(), now.into_std());
     let broker = Arc::clone(broker);
     let call = call.clone();
     let later = async move {
