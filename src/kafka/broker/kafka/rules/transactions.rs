@@ -164,7 +164,13 @@ pub(in crate::kafka) fn describe(
     request: &mut DescribeTransactionsRequest,
 ) -> AuthDecision<DescribeTransactionsResponse> {
     let refused = take_refused(&mut request.transactional_ids, |id| {
-        let is_denied = !call.access.may(Operation::Describe, Resource::transactional_id(id));
+        let resource = Resource::transactional_id(id);
+        // Purlin's commands describe `*` to learn whether their listing of ids was filtered. Like
+        // an item that a listing omits, that is not audited.
+        let is_denied = match id.as_str() {
+            "*" => !call.access.allows(Operation::Describe, resource),
+            _ => !call.access.may(Operation::Describe, resource),
+        };
         is_denied.then(|| TransactionState {
             transactional_id: id.clone(),
             error_code: TRANSACTIONAL_ID_DENIED,
