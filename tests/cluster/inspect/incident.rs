@@ -5,7 +5,12 @@ use crate::common::cluster::Cluster;
 use crate::common::commands::purlin_at;
 use crate::common::load::{Plan, Run, native};
 use crate::common::shell::Guard;
-use crate::common::wait::{LIMIT, Wait};
+use crate::common::wait::{LIMIT, Wait, eventually};
+use purlin_base::protocol::Str;
+use purlin_base::protocol::messages::find_coordinator::FindCoordinatorRequest;
+use purlin_base::protocol::messages::offset_commit::{
+    OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic,
+};
 use purlin_client_core::{ProducerRecord, TransactionOptions, TransactionalProducer};
 use rustix::process::Signal;
 use serde_json::json;
@@ -144,4 +149,34 @@ fn a_loaded_day_with_a_rolling_restart_gives_no_finding_and_no_remark() {
     }
     cluster.wait_healthy();
     run.finish(false).assert_faultless("a rolling restart");
+}
+
+#[test]
+fn a_slow_commit_of_offsets_names_the_follower() {
+    let cluster = Cluster::start_with(3, &["--set=broker.session.timeout.ms=10000"]);
+    cluster.create_topic("orders", 1, 3, &[]);
+    let find = FindCoordinatorRequest { key: Str::from("billing"), ..Default::default() };
+    let partitions = vec![OffsetCommitPartition::default()];
+    let topic = OffsetCommitTopic { name: Str::from("orders"), partitions, ..Default::default() };
+    let topics = vec![topic];
+    let commit = OffsetCommitRequest { group_id: find.key.clone(), topics, ..Default::default() };
+    eventually("a commit that waited for the frozen follower", || {
+        let found = cluster.nodes()[0].direct().call(&find, 3).unwrap();
+        let id = found.error_code.is_ok().then_some(found.node_id.0 as usize)?;
+        let mut client = cluster.nodes()[id - 1].direct();
+        let follower = &cluster.nodes()[id % 3];
+        follower.signal(Signal::STOP);
+        client.send(&commit, 8).unwrap();
+        std::thread::sleep(FREEZE);
+        follower.signal(Signal::CONT);
+        client.receive::<OffsetCommitRequest>(8).unwrap();
+        let slow = cluster.json("cluster slow --limit 1000");
+        let frozen = json!({ "kind": "follower", "node": id % 3 + 1 });
+        let is_named = slow["requests"].as_array()?.iter().any(|request| {
+            request["api"] == "OffsetCommit"
+                && request["waited_for"] == frozen
+                && request["stages"]["followers"].as_f64() > Some(300.0)
+        });
+        is_named.then_some(())
+    });
 }

@@ -120,7 +120,7 @@ fn the_live_view_follows_its_keys_and_restores_the_terminal() {
     top.press("c");
     top.wait_for(HOSTILE_ID_SHOWN);
     top.press("\r");
-    top.wait_for("producer_byte_rate=1K");
+    top.wait_for("producer_byte_rate=");
     top.resize(30, 4);
     top.wait_for("clients");
     top.resize(200, 24);

@@ -26,11 +26,7 @@ fn call_as(client: &mut Direct, number: usize) {
 
 /// Also checks that the crowd does not hide a client that floods the node.
 fn assert_within_budget(cluster: &Cluster) {
-    // A client that leaves after a few requests would count as one of the crowd.
-    let mut flood = client_of(cluster, "t", 0, "flood");
-    let request = batch("t", 0, 20, |_| None);
-    (0..50).for_each(|_| _ = write(&mut flood, &request));
-    drop(flood);
+    write(&mut client_of(cluster, "t", 0, "flood"), &batch("t", 0, 500, |_| None));
     assert_eq!(cluster.json("top clients")["clients"][0]["client_id"], "flood");
     assert_eq!(cluster.json("client list --limit 2000")["clients"][0]["client_id"], "flood");
     let node = &cluster.nodes()[0];

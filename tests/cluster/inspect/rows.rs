@@ -39,6 +39,27 @@ fn the_command_in_a_row_throttles_that_client_and_no_other() {
     expected.sort_unstable();
     assert_eq!(throttled, expected);
     assert_eq!(cluster.json("cluster slow")["causes"][0]["cause"], "a quota");
+    let has_quota = |stages: &str| {
+        let slow = cluster.json(&format!("cluster slow --stage {stages}"));
+        column(&slow["requests"], "cause").contains(&"a quota".to_owned())
+    };
+    assert!(has_quota("throttle") && !has_quota("sync,followers"));
+}
+
+#[test]
+fn a_long_window_does_not_dilute_the_quota_for_a_short_flood() {
+    let cluster = Cluster::start(1);
+    cluster.create_topic("t", 1, 1, &[]);
+    let mut client = client_of(&cluster, "t", 0, "flood");
+    let request = batch("t", 0, 900, |_| None);
+    for line in ["client list --last 15m", "top clients --last 15m"] {
+        // These 4.5 MB are 450 kB/s in the last 10 s, and 5 kB/s in the window.
+        (0..5).for_each(|_| _ = write(&mut client, &request));
+        let row = cluster.json(line)["clients"][0].take();
+        let (_, rate) = row["quota_command"].as_str().unwrap().split_once("_rate=").unwrap();
+        let kilobytes: u32 = rate.split_once('K').unwrap().0.parse().unwrap();
+        assert!((40..=400).contains(&kilobytes), "{row}");
+    }
 }
 
 #[test]

@@ -12,8 +12,10 @@ mod quota;
 mod words;
 
 pub use hot::{HotKey, HotPartition};
-pub use quota::QuotaCommand;
-pub use words::{Cause, actor_of, cause_of, causes, change_of, client_name, subject_of};
+pub use quota::{Paces, QuotaCommand};
+pub use words::{
+    Cause, actor_of, cause_of, causes, change_of, client_name, longest_stage, subject_of,
+};
 
 use super::errors::check;
 use super::health::is_superseded;
@@ -32,8 +34,8 @@ use serde::Serialize;
 use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// The most slow requests that one query returns.
-pub const SLOW_REQUESTS_MAX: usize = 1_000;
+/// The most slow requests that one node returns.
+pub const SLOW_REQUESTS_MAX: usize = load::ROWS_MAX;
 
 /// How long a node may take to accept a connection and to reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -45,6 +47,8 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(1);
 /// The fewest rows that a node is asked for. A subject whose traffic is spread over the nodes can
 /// be among the cluster's busiest without being among those of any one node.
 const ROWS_PER_NODE_MIN: usize = 500;
+/// The window that shows what a client does now.
+const PRESENT_MS: u64 = 10_000;
 
 /// The merged replies of the nodes that responded.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -53,6 +57,9 @@ pub struct Gathered<T> {
     /// The nodes whose replies are in `value`. There is at least one.
     pub responded: Vec<NodeId>,
     pub missing: Vec<MissingNode>,
+    /// It is empty unless `value` lists clients.
+    #[serde(skip)]
+    pub paces: Paces,
 }
 
 /// A node that contributed nothing to a result.
@@ -69,13 +76,14 @@ impl<T> Gathered<T> {
         (!self.missing.is_empty()).then(|| describe_missing(&self.missing))
     }
 
-    /// The command that limits a client of this result to half of its `rates`.
+    /// The command that limits a client of this result, whose row has `rates`, to half of its pace.
     pub fn quota_command(&self, client: &load::ClientKey, rates: &load::Rates) -> QuotaCommand {
-        QuotaCommand::new(client, rates, self.responded.len())
+        QuotaCommand::new(client, self.paces.of(client).unwrap_or(rates))
     }
 }
 
-fn describe_missing(missing: &[MissingNode]) -> String {
+/// Says which nodes are missing, and why.
+pub fn describe_missing(missing: &[MissingNode]) -> String {
     let clause = |missing: &MissingNode| format!("node {} {}", missing.node, missing.reason);
     Vec::from_iter(missing.iter().map(clause)).join("; ")
 }
@@ -137,7 +145,16 @@ impl<'a> Inspector<'a> {
         let of_node =
             Query::Load(load::Query { limit: rows_per_node(query.limit), ..query.clone() });
         let pick = |reply| if let Reply::Load(sample) = reply { Some(sample) } else { None };
-        self.gather(of_node, pick, move |samples| merge::samples(samples, &query))
+        let load::Query { view, sort, window_ms, limit, .. } = query;
+        let sample = self.gather(of_node, pick, move |samples: Vec<load::Sample>| {
+            merge::samples(samples, &query)
+        });
+        if view != load::View::Clients {
+            return sample;
+        }
+        let limit = rows_per_node(limit);
+        let clients = load::ClientQuery { sort, window_ms, client_id: None, user: None, limit };
+        self.with_paces(sample, clients)
     }
 
     /// The clients that are connected, or that left within the query's window.
@@ -146,13 +163,14 @@ impl<'a> Inspector<'a> {
         query: &load::ClientQuery,
     ) -> BoxFuture<'a, Result<Gathered<load::Clients>, Error>> {
         let query = query.clone();
-        let limit = rows_per_node(query.limit);
-        let of_node = Query::Clients(load::ClientQuery { limit, ..query.clone() });
-        let pick = |reply| if let Reply::Clients(clients) = reply { Some(clients) } else { None };
-        self.gather(of_node, pick, move |lists| merge::clients(lists, &query))
+        let of_node = load::ClientQuery { limit: rows_per_node(query.limit), ..query.clone() };
+        let merge_lists = move |lists: Vec<load::Clients>| merge::clients(lists, &query);
+        let clients = self.gather(Query::Clients(of_node.clone()), clients_of, merge_lists);
+        self.with_paces(clients, of_node)
     }
 
-    /// The slowest recent requests, up to [`SLOW_REQUESTS_MAX`].
+    /// The slowest recent requests of each node, up to the query's limit and [`SLOW_REQUESTS_MAX`].
+    /// There is no limit for the cluster, so that one node's throttled requests hide no other cause.
     pub fn slow(
         self,
         query: &slow::Query,
@@ -160,7 +178,7 @@ impl<'a> Inspector<'a> {
         let limit = query.limit.min(SLOW_REQUESTS_MAX);
         let of_node = Query::Slow(slow::Query { limit, ..query.clone() });
         let pick = |reply| if let Reply::Slow(requests) = reply { Some(requests) } else { None };
-        self.gather(of_node, pick, move |lists| merge::slow(lists, limit))
+        self.gather(of_node, pick, merge::slow)
     }
 
     /// A page of the cluster's history, from the most current node that replies.
@@ -170,20 +188,6 @@ impl<'a> Inspector<'a> {
     ) -> BoxFuture<'a, Result<Gathered<events::Page>, Error>> {
         let pick = |reply| if let Reply::Events(page) = reply { Some(page) } else { None };
         self.gather(Query::Events(query.clone()), pick, merge::events)
-    }
-
-    /// The most frequent key among a partition's latest records. There is none if most of them have
-    /// no key, or if the caller may not read the topic.
-    pub fn hot_key(
-        self,
-        topic: &str,
-        partition: i32,
-    ) -> BoxFuture<'a, Result<Option<HotKey>, Error>> {
-        let topic = topic.to_owned();
-        Box::pin(async move {
-            let key = hot::latest_key(&self.admin.cluster, &topic, partition).await;
-            Ok(requests::none_if(ErrorCode::TopicAuthorizationFailed, key)?.flatten())
-        })
     }
 
     /// The partitions that take most of their topic's writes, in the result of [`Self::load`] for
@@ -197,17 +201,44 @@ impl<'a> Inspector<'a> {
         Box::pin(hot::find(self, query, sample, may_read))
     }
 
+    /// Adds the paces of the clients that match `query` to `result`.
+    fn with_paces<T: Send + 'a>(
+        self,
+        result: BoxFuture<'a, Result<Gathered<T>, Error>>,
+        query: load::ClientQuery,
+    ) -> BoxFuture<'a, Result<Gathered<T>, Error>> {
+        let mut windows_ms = vec![query.window_ms, query.window_ms.min(PRESENT_MS)];
+        windows_ms.dedup();
+        let mut calls = Vec::new();
+        for window_ms in windows_ms {
+            let of_node = Query::Clients(load::ClientQuery { window_ms, ..query.clone() });
+            let measure = move |lists: Vec<load::Clients>| (lists, window_ms);
+            calls.push(self.gather(of_node, clients_of, measure));
+        }
+        let measured = futures::future::join_all(calls);
+        let both = futures::future::join(result, measured);
+        Box::pin(futures::FutureExt::map(both, |(result, measured)| {
+            let mut paces = Paces::default();
+            for Gathered { value: (lists, window_ms), .. } in measured.into_iter().flatten() {
+                for client in lists.into_iter().flat_map(|list| list.clients) {
+                    paces.note(client, window_ms);
+                }
+            }
+            result.map(|gathered| Gathered { paces, ..gathered })
+        }))
+    }
+
     /// Sends `query` to every node. `pick` unwraps a reply, and `merge` combines them.
-    fn gather<T: Send + 'a>(
+    fn gather<R: Send + 'a, T: Send + 'a>(
         self,
         query: Query,
-        pick: fn(Reply) -> Option<T>,
-        merge: impl FnOnce(Vec<T>) -> T + Send + 'a,
+        pick: fn(Reply) -> Option<R>,
+        merge: impl FnOnce(Vec<R>) -> T + Send + 'a,
     ) -> BoxFuture<'a, Result<Gathered<T>, Error>> {
         Box::pin(async move {
-            let Gathered { value, responded, missing } = self.ask_all(query).await?;
+            let Gathered { value, responded, missing, paces } = self.ask_all(query).await?;
             let value = merge(value.into_iter().filter_map(pick).collect());
-            Ok(Gathered { value, responded, missing })
+            Ok(Gathered { value, responded, missing, paces })
         })
     }
 
@@ -219,8 +250,12 @@ impl<'a> Inspector<'a> {
             calls.push(self.ask(node, &request));
         }
         let replies = futures::future::join_all(calls).await;
-        let mut gathered =
-            Gathered { value: Vec::new(), responded: Vec::new(), missing: Vec::new() };
+        let mut gathered = Gathered {
+            value: Vec::new(),
+            responded: Vec::new(),
+            missing: Vec::new(),
+            paces: Paces::default(),
+        };
         let mut code = ErrorCode::BrokerNotAvailable;
         let mut refusal = None;
         for (node, reply) in nodes.iter().zip(replies) {
@@ -306,6 +341,10 @@ impl<'a> Inspector<'a> {
 
 /// The name of the operation, for error messages.
 const SUBJECT: &str = "inspecting the nodes";
+
+fn clients_of(reply: Reply) -> Option<load::Clients> {
+    if let Reply::Clients(clients) = reply { Some(clients) } else { None }
+}
 
 fn rows_per_node(limit: usize) -> usize {
     limit.saturating_mul(2).clamp(ROWS_PER_NODE_MIN, load::ROWS_MAX)

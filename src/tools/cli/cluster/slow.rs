@@ -1,9 +1,12 @@
 //! `purlin cluster slow`: lists the slowest recent requests of all nodes, and what they waited for.
 
 use crate::inspect::{self, figure, name_cell, time_cell};
+use clap::builder::PossibleValuesParser;
 use purlin_admin_api::slow::{self, Request, Stage};
 use purlin_admin_api::span;
-use purlin_client_core::admin::inspect::{Cause, SLOW_REQUESTS_MAX, cause_of, causes, client_name};
+use purlin_client_core::admin::inspect::{
+    Cause, SLOW_REQUESTS_MAX, cause_of, causes, client_name, longest_stage,
+};
 use purlin_terminal::connect::ClusterArgs;
 use purlin_terminal::failure::Failure;
 use purlin_terminal::output::printable;
@@ -26,6 +29,9 @@ pub(crate) struct SlowArgs {
     /// Only requests with this client.id
     #[arg(long, value_name = "ID")]
     client_id: Option<String>,
+    /// Only requests that spent most time in one of these stages
+    #[arg(long, value_name = "STAGE,…", value_delimiter = ',', value_parser = PossibleValuesParser::new(Stage::ALL.map(Stage::name)))]
+    stage: Vec<String>,
     /// The most requests to list; the summary also counts the others
     #[arg(long, value_name = "N", default_value = "20", value_parser = inspect::limit(SLOW_REQUESTS_MAX))]
     limit: usize,
@@ -42,9 +48,13 @@ struct Row<'a> {
 }
 
 pub(super) async fn run(args: SlowArgs) -> Result<(), Failure> {
-    let SlowArgs { last: window_ms, topic, client_id, limit, cluster } = args;
+    let SlowArgs { last: window_ms, topic, client_id, stage: stages, limit, cluster } = args;
     let query = slow::Query { window_ms, topic, client_id, limit: SLOW_REQUESTS_MAX };
-    let gathered = cluster.admin().await?.inspect().slow(&query).await?;
+    let mut gathered = cluster.admin().await?.inspect().slow(&query).await?;
+    if !stages.is_empty() {
+        let is_wanted = |stage: Stage| stages.iter().any(|name| name == stage.name());
+        gathered.value.requests.retain(|request| longest_stage(request).is_some_and(is_wanted));
+    }
     let requests = &gathered.value.requests;
     let causes = causes(requests);
     let rows: Vec<Row<'_>> = requests
@@ -102,9 +112,26 @@ fn as_table(rows: &[Row<'_>]) -> Result<String, Failure> {
 fn summary(causes: &[Cause], window: &str) -> String {
     let total = counted(causes.iter().map(|cause| cause.requests).sum(), "slow request");
     let mut text = format!("Of the {total} that the nodes kept from the last {window}:\n");
-    for Cause { cause, requests, slowest_ms } in causes.iter().take(CAUSES_MAX) {
+    for Cause { cause, requests, slowest_ms, .. } in causes.iter().take(CAUSES_MAX) {
         let cause = printable(cause);
         text.push_str(&format!("  {requests} waited for {cause}, up to {slowest_ms:.0} ms\n"));
     }
+    let others: usize = causes.iter().skip(CAUSES_MAX).map(|cause| cause.requests).sum();
+    if others > 0 {
+        text.push_str(&format!("  {others} had other causes, which -o json lists\n"));
+    }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_summary_accounts_for_every_request() {
+        let cause = Cause { cause: "x".to_owned(), requests: 2, slowest_ms: 30.0, total_ms: 50.0 };
+        let causes = vec![cause; CAUSES_MAX + 2];
+        assert!(summary(&causes, "1 min").contains("\n  4 had other causes"));
+        assert!(!summary(&causes[..CAUSES_MAX], "1 min").contains("other causes"));
+    }
 }

@@ -4,7 +4,7 @@ use super::rows::{cells, name_columns, view_name};
 use crate::inspect::{self, RATE_COLUMNS};
 use purlin_admin_api::load::{self, Subject, View};
 use purlin_admin_api::span;
-use purlin_client_core::admin::inspect::{Gathered, HotPartition, MissingNode};
+use purlin_client_core::admin::inspect::{Gathered, HotPartition, MissingNode, describe_missing};
 use purlin_client_core::{Admin, Error};
 use purlin_terminal::connect::{ClusterArgs, Connect};
 use purlin_terminal::failure::Failure;
@@ -90,5 +90,5 @@ pub(super) async fn print(
         let window = span::rounded(query.window_ms as i64);
         Ok(format!("Averages over the last {window}\n\n{}", tables.join("\n")))
     })?;
-    inspect::require_complete(Gathered { value: (), responded: Vec::new(), missing }.incomplete())
+    inspect::require_complete((!missing.is_empty()).then(|| describe_missing(&missing)))
 }

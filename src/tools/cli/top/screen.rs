@@ -226,10 +226,8 @@ impl Screen {
         }
         let mut lines = Vec::new();
         for (text, style) in notes {
-            let characters = Vec::from_iter(printable(&text).chars());
-            for part in characters.chunks(width.max(1)) {
-                lines.push(Line::styled(String::from_iter(part), style));
-            }
+            let parts = wrapped(&printable(&text), width);
+            lines.extend(parts.into_iter().map(|part| Line::styled(part, style)));
         }
         lines
     }
@@ -258,6 +256,22 @@ impl Screen {
             .row_highlight_style(REVERSED);
         frame.render_stateful_widget(table, area, &mut self.table);
     }
+}
+
+/// Splits `text` into lines of at most `width` characters, after a space if there is one.
+fn wrapped(text: &str, width: usize) -> Vec<String> {
+    let width = width.max(1);
+    let characters = Vec::from_iter(text.chars());
+    let mut rest = characters.as_slice();
+    let mut lines = Vec::new();
+    while rest.len() > width {
+        let space = rest[..width].iter().rposition(|character| *character == ' ');
+        let (line, later) = rest.split_at(space.map_or(width, |index| index + 1));
+        lines.push(String::from_iter(line));
+        rest = later;
+    }
+    lines.push(String::from_iter(rest));
+    lines
 }
 
 /// A column of the table.
@@ -329,7 +343,12 @@ mod tests {
             rates: load::Rates { bytes_in: 2e6, errors: 77.0, ..Default::default() },
         };
         let value = load::Sample { rows: ids.iter().map(row).collect(), ..Default::default() };
-        Gathered { value, responded: vec![NodeId(1)], missing: Vec::new() }
+        Gathered {
+            value,
+            responded: vec![NodeId(1)],
+            missing: Vec::new(),
+            paces: Default::default(),
+        }
     }
 
     fn screen(ids: &[&str]) -> Screen {
@@ -385,6 +404,12 @@ mod tests {
             }
         }
         assert!(drawn(&mut screen, 200, 24).contains(r"\u{1b}[2J\n<b>\u{202e}"));
+    }
+
+    #[test]
+    fn a_note_is_broken_between_words() {
+        assert_eq!(wrapped("in 98 % of its latest", 13), ["in 98 % of ", "its latest"]);
+        assert_eq!(wrapped("tenant-7", 5), ["tenan", "t-7"]);
     }
 
     #[test]

@@ -175,7 +175,7 @@ async fn explain(
 }
 
 /// The most frequent key of the partition's latest records, unless most of them have none.
-pub(super) async fn latest_key(
+async fn latest_key(
     cluster: &Arc<Cluster>,
     topic: &str,
     partition: i32,

@@ -69,10 +69,9 @@ fn add_connections(known: &mut Client, other: Client) {
     known.rates += other.rates;
 }
 
-pub(super) fn slow(lists: Vec<slow::Requests>, limit: usize) -> slow::Requests {
+pub(super) fn slow(lists: Vec<slow::Requests>) -> slow::Requests {
     let mut requests = Vec::from_iter(lists.into_iter().flat_map(|list| list.requests));
     requests.sort_dyn_by(|a, b| b.total_ms.total_cmp(&a.total_ms));
-    requests.truncate(limit);
     slow::Requests { requests }
 }
 

@@ -1,14 +1,40 @@
 //! Writes the command that sets the quota of a client in a row.
 
-use purlin_admin_api::load::{ClientKey, Rates};
+use purlin_admin_api::load::{Client, ClientKey, Rates};
 use purlin_base::types::text::{printable, shell_word};
 use purlin_security::access::{EntityType, QuotaKind};
 use serde::Serialize;
+use std::collections::BTreeMap;
 
 /// The lowest byte rate that is suggested.
 const BYTES_PER_SECOND_MIN: f64 = 1_000.0;
 /// The request quota that is suggested for a client that moves no records.
 const REQUEST_PERCENTAGE: u32 = 5;
+/// A client that came and went faster counts as having stayed this long.
+const STAY_MS_MIN: u64 = 1_000;
+
+/// The highest byte rates that each client was seen to reach on any one node.
+///
+/// A row's rates are no basis for a quota. They are averages over a window that may be far longer
+/// than a flood, and sums over the nodes, while a quota applies on each node.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Paces(BTreeMap<ClientKey, Rates>);
+
+impl Paces {
+    /// Notes what one node has reported about a client for the last `window_ms`.
+    pub(super) fn note(&mut self, client: Client, window_ms: u64) {
+        let stay_ms = client.left_at.map(|left_at| left_at.since(client.connected_at).0);
+        let stay_ms = stay_ms.map_or(window_ms, |ms| ms.unsigned_abs().max(STAY_MS_MIN));
+        let rates = client.rates * (window_ms as f64 / stay_ms as f64).max(1.0);
+        let pace = self.0.entry(client.key).or_default();
+        pace.bytes_in = pace.bytes_in.max(rates.bytes_in);
+        pace.bytes_out = pace.bytes_out.max(rates.bytes_out);
+    }
+
+    pub(super) fn of(&self, client: &ClientKey) -> Option<&Rates> {
+        self.0.get(client)
+    }
+}
 
 /// A `purlin quota set` command, which a shell runs as it is.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -19,9 +45,8 @@ pub struct QuotaCommand {
 }
 
 impl QuotaCommand {
-    /// Limits the client to at most half of its `rates`, if those are spread over `nodes` nodes. A
-    /// quota applies on each node.
-    pub(super) fn new(client: &ClientKey, rates: &Rates, nodes: usize) -> Self {
+    /// Limits the client to at most half of the `rates` that it has on one node.
+    pub(super) fn new(client: &ClientKey, rates: &Rates) -> Self {
         // The user is always named, because a user's quota takes precedence over a client id's.
         let mut command = format!("purlin quota set {}", flag("user", &client.user));
         let user = printable(&client.user);
@@ -36,7 +61,7 @@ impl QuotaCommand {
                  this client's id"
             ),
         };
-        let half = |bytes: f64| byte_rate(bytes / 2.0 / nodes.max(1) as f64);
+        let half = |bytes: f64| byte_rate(bytes / 2.0);
         let quota = if rates.bytes_out > rates.bytes_in {
             format!(" {}={}", QuotaKind::Fetch.key(), half(rates.bytes_out))
         } else if rates.bytes_in > 0.0 {
@@ -81,21 +106,51 @@ fn byte_rate(bytes: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use purlin_base::types::TimestampMs;
 
     fn command(id: Option<&str>, rates: Rates) -> String {
         let client_id = id.map(str::to_owned);
         let client = ClientKey { client_id, user: "ann".to_owned(), host: String::new() };
-        QuotaCommand::new(&client, &rates, 3).command.replace("purlin quota set --user ann ", "")
+        QuotaCommand::new(&client, &rates).command.replace("purlin quota set --user ann ", "")
     }
 
     #[test]
     fn the_quota_halves_what_the_client_does_most() {
         let writes = Rates { bytes_in: 47e6, bytes_out: 1.0, ..Rates::default() };
-        assert_eq!(command(Some("a"), writes), "--client-id a producer_byte_rate=7M");
+        assert_eq!(command(Some("a"), writes), "--client-id a producer_byte_rate=20M");
         let reads = Rates { bytes_out: 2e6, ..Rates::default() };
-        assert_eq!(command(Some("a"), reads), "--client-id a consumer_byte_rate=300K");
+        assert_eq!(command(Some("a"), reads), "--client-id a consumer_byte_rate=1M");
         let trickle = Rates { bytes_in: 2.0, ..Rates::default() };
         assert_eq!(command(Some("a"), trickle), "--client-id a producer_byte_rate=1K");
+    }
+
+    #[test]
+    fn a_pace_is_that_of_the_busiest_node_while_the_client_was_there() {
+        let key = ClientKey { client_id: None, user: "ann".to_owned(), host: String::new() };
+        let pace = |reports: &[(f64, u64, Option<i64>)]| {
+            let mut paces = Paces::default();
+            for &(bytes_in, window_ms, left_at) in reports {
+                let client = Client {
+                    key: key.clone(),
+                    address: String::new(),
+                    software: None,
+                    nodes: Vec::new(),
+                    connections: left_at.is_none().into(),
+                    connected_at: TimestampMs(0),
+                    left_at: left_at.map(TimestampMs),
+                    group: None,
+                    rates: Rates { bytes_in, ..Rates::default() },
+                };
+                paces.note(client, window_ms);
+            }
+            paces.of(&key).map(|rates| rates.bytes_in)
+        };
+        let began_lately = [(10.0, 300_000, None), (300.0, 10_000, None), (5.0, 10_000, None)];
+        assert_eq!(pace(&began_lately), Some(300.0));
+        assert_eq!(pace(&[(10.0, 300_000, Some(6_000))]), Some(500.0));
+        assert_eq!(pace(&[(10.0, 300_000, Some(2))]), Some(3_000.0));
+        assert_eq!(pace(&[(10.0, 300_000, Some(900_000))]), Some(10.0));
+        assert_eq!(pace(&[]), None);
     }
 
     #[test]

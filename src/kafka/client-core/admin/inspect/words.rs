@@ -16,11 +16,15 @@ pub fn client_name(client: &ClientKey) -> &str {
     }
 }
 
+/// The stage in which a slow request spent most time.
+pub fn longest_stage(request: &Request) -> Option<Stage> {
+    request.stages.iter().max_by(|a, b| a.1.total_cmp(b.1)).map(|(stage, _)| *stage)
+}
+
 /// What a slow request spent most of its time waiting for.
 pub fn cause_of(request: &Request) -> String {
     let node = request.node;
-    let longest = request.stages.iter().max_by(|a, b| a.1.total_cmp(b.1));
-    match (longest.map(|(stage, _)| *stage), &request.waited_for) {
+    match (longest_stage(request), &request.waited_for) {
         (Some(Stage::Followers), Some(WaitedFor::Follower { node })) => {
             format!("the follower on node {node}")
         }
@@ -42,9 +46,12 @@ pub struct Cause {
     pub cause: String,
     pub requests: usize,
     pub slowest_ms: f64,
+    /// The sum of their times.
+    pub total_ms: f64,
 }
 
-/// The causes of `requests`. The commonest comes first.
+/// The causes of `requests`, the one that cost most time first. Their number says little, because a
+/// busy node keeps as many requests of 20 ms as it does of 20 s.
 pub fn causes(requests: &[Request]) -> Vec<Cause> {
     let mut causes: Vec<Cause> = Vec::new();
     for request in requests {
@@ -52,14 +59,16 @@ pub fn causes(requests: &[Request]) -> Vec<Cause> {
         match causes.iter_mut().find(|known| known.cause == cause) {
             Some(known) => {
                 known.requests += 1;
+                known.total_ms += request.total_ms;
                 known.slowest_ms = known.slowest_ms.max(request.total_ms);
             }
-            None => causes.push(Cause { cause, requests: 1, slowest_ms: request.total_ms }),
+            None => {
+                let total_ms = request.total_ms;
+                causes.push(Cause { cause, requests: 1, slowest_ms: total_ms, total_ms });
+            }
         }
     }
-    causes.sort_dyn_by(|a, b| {
-        b.requests.cmp(&a.requests).then(b.slowest_ms.total_cmp(&a.slowest_ms))
-    });
+    causes.sort_dyn_by(|a, b| b.total_ms.total_cmp(&a.total_ms));
     causes
 }
 
@@ -116,7 +125,7 @@ mod tests {
     use purlin_base::types::{NodeId, TimestampMs};
 
     #[test]
-    fn the_longest_stage_is_the_cause_and_the_commonest_comes_first() {
+    fn the_longest_stage_is_the_cause_and_the_costliest_comes_first() {
         let request = |node, stages: [(Stage, f64); 2]| Request {
             node: NodeId(node),
             time: TimestampMs(0),
@@ -130,15 +139,22 @@ mod tests {
             error: None,
         };
         let requests = [
+            request(2, [(Stage::Followers, 1.0), (Stage::Sync, 20.0)]),
+            request(2, [(Stage::Followers, 1.0), (Stage::Sync, 21.0)]),
+            request(2, [(Stage::Followers, 1.0), (Stage::Sync, 22.0)]),
             request(1, [(Stage::Followers, 5.0), (Stage::Throttle, 900.0)]),
             request(1, [(Stage::Followers, 600.0), (Stage::Sync, 4.0)]),
             request(2, [(Stage::Followers, 700.0), (Stage::Sync, 4.0)]),
         ];
-        let cause = |cause: &str, requests, slowest_ms| {
+        let cause = |cause: &str, requests, slowest_ms, total_ms| {
             let cause = cause.to_owned();
-            Cause { cause, requests, slowest_ms }
+            Cause { cause, requests, slowest_ms, total_ms }
         };
-        let expected = [cause("the follower on node 3", 2, 704.0), cause("a quota", 1, 905.0)];
+        let expected = [
+            cause("the follower on node 3", 2, 704.0, 1308.0),
+            cause("a quota", 1, 905.0, 905.0),
+            cause("the disk of node 2", 3, 23.0, 66.0),
+        ];
         assert_eq!(causes(&requests), expected);
     }
 
