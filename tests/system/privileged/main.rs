@@ -7,6 +7,7 @@ mod links;
 mod namespaces;
 mod ownership;
 mod power_loss;
+mod process_groups;
 mod torture;
 
 use purlin_test_support as common;
