@@ -11,7 +11,13 @@ use purlin_admin_api::events::{Actor, Event};
 use purlin_base::protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnTopic,
 };
+use purlin_base::protocol::messages::delete_records::{
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
+};
 use purlin_base::protocol::messages::find_coordinator::FindCoordinatorRequest;
+use purlin_base::protocol::messages::incremental_alter_configs::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
 use purlin_base::protocol::messages::init_producer_id::InitProducerIdRequest;
 use purlin_base::protocol::messages::offset_commit::{
     OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic,
@@ -177,7 +183,80 @@ fn resets_of_offsets_are_events_and_ordinary_commits_are_not() {
     let kinds = "--kind offsets_reset,offsets_deleted,group_deleted";
     assert_eq!(lines(&wait_for(&shell, kinds, expected.len())), expected);
     assert_eq!(lines(&events(&shell, &format!("{kinds} --topic t"))), expected[..7]);
+    let by_user = events(&shell, "--kind topic_created --user ANONYMOUS");
+    assert_eq!(by_user.len(), 1, "the internal topics are the cluster's: {by_user:#?}");
     assert!(node.log().contains(r#"client_id="rdkafka\n\u{1b}[2J""#), "{}", node.log());
+}
+
+#[test]
+fn the_routine_of_mirror_maker_streams_and_a_restore_does_not_fill_the_history() {
+    let node = Node::init(&[]);
+    let shell = Shell::new(node.bootstrap());
+    shell.run(
+        "for topic in t app-x-repartition; do
+             purlin topic create $topic -p 1
+             seq 30 | purlin produce $topic
+         done",
+    );
+    let mut streams = connect(&node, "app-1-admin");
+    for name in ["app-x-repartition", "t"] {
+        let partitions = vec![DeleteRecordsPartition { offset: Offset(1), ..Default::default() }];
+        let topic = DeleteRecordsTopic { name: Str::from(name), partitions, ..Default::default() };
+        let request =
+            DeleteRecordsRequest { topics: vec![topic], timeout_ms: 10_000, ..Default::default() };
+        let response = streams.call(&request, 2).unwrap();
+        assert_eq!(response.topics[0].partitions[0].error_code, ErrorCode::None);
+    }
+    find_coordinator(&mut streams, 0);
+    for offset in (1..=20).chain([10]) {
+        commit(&mut connect(&node, "adminclient-1"), "copied", offset);
+    }
+    shell.run(
+        "purlin cluster backup ./backup
+         purlin topic delete t -y
+         purlin cluster restore ./backup -t t
+         purlin topic delete-records app-x-repartition --before 2 -y
+         purlin group seek copied -t t --to 25",
+    );
+    let expected = [
+        "records_deleted t | partition 0 | 0 | 1",
+        "offsets_reset copied | topic t, partition 0 | - | 1",
+        "offsets_reset copied | topic t, partition 0 | 1 | 2",
+        "offsets_reset copied | topic t, partition 0 | 2 | 3",
+        "offsets_reset copied | topic t, partition 0 | 3 | 4",
+        "offsets_reset copied | topic t, partition 0 | 4 | 5",
+        "offsets_reset copied | topic t, partition 0 | 20 | 10",
+        "records_deleted app-x-repartition | partition 0 | 1 | 2",
+        "offsets_reset copied | topic t, partition 0 | 10 | 25",
+    ];
+    let found = wait_for(&shell, "--kind offsets_reset,records_deleted", expected.len());
+    assert_eq!(lines(&found), expected);
+    assert!(found[4].reason.is_none() && found[5].reason.is_some(), "{found:#?}");
+}
+
+#[test]
+fn a_change_of_a_log_level_is_an_event_and_its_dry_run_is_not() {
+    const BROKER_LOGGER: i8 = 8;
+    let node = Node::init(&[]);
+    let mut client = connect(&node, "tool");
+    for (level, validate_only) in [("DEBUG", true), ("WARN", false)] {
+        let config = AlterableConfig {
+            name: Str::from("purlin::rpc"),
+            value: Some(Str::from(level)),
+            ..Default::default()
+        };
+        let resources = vec![AlterConfigsResource {
+            resource_type: BROKER_LOGGER,
+            resource_name: Str::from("1"),
+            configs: vec![config],
+            ..Default::default()
+        }];
+        let request =
+            IncrementalAlterConfigsRequest { resources, validate_only, ..Default::default() };
+        assert_eq!(client.call(&request, 1).unwrap().responses[0].error_code, ErrorCode::None);
+    }
+    let found = wait_for(&Shell::new(node.bootstrap()), "--user ANONYMOUS", 1);
+    assert_eq!(lines(&found), ["config_changed 1 | log level of purlin::rpc | INFO | WARN"]);
 }
 
 #[test]

@@ -84,8 +84,10 @@ impl Provisioner {
             self.previous_defaults.as_ref(),
             declared,
         ) {
-            let response =
-                node.metadata.propose(command).await.map_err(|error| failed(error.to_string()))?;
+            let response = Cause::rule("the settings of a node declare it")
+                .scope(node.metadata.propose(command))
+                .await
+                .map_err(|error| failed(error.to_string()))?;
             if let Response::AlterConfigs(results) = response {
                 results
                     .into_iter()

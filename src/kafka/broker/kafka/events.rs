@@ -2,8 +2,10 @@
 //! change, records the changes that bypass the metadata, and answers queries under the ACLs.
 
 mod conduct;
+mod streaks;
 
 pub(super) use conduct::{Conduct, Evidence, Scrutiny};
+pub(super) use streaks::{Listing, Streaks};
 
 use super::broker::Broker;
 use super::call::Call;
@@ -118,15 +120,22 @@ pub(super) fn with_offsets(draft: Draft, mut changes: Vec<OffsetChange>) -> Opti
 pub(super) fn record_group_offsets(
     broker: &Broker,
     call: &Call,
-    (group, topic): (&str, &str),
+    subject: (&str, &str),
     changes: Vec<OffsetChange>,
 ) {
-    let deletes = changes.iter().all(|change| change.to == Position::Absent);
-    let kind = if deletes { kind::OFFSETS_DELETED } else { kind::OFFSETS_RESET };
-    let draft = Draft::new(kind, SubjectKind::Group, group).in_topic(topic);
-    if let Some(draft) = with_offsets(draft, changes) {
+    if let Some(draft) = group_offsets(subject, changes) {
         record(broker, call, draft);
     }
+}
+
+/// The event of a group's offsets in one topic, unless none has changed.
+pub(super) fn group_offsets(
+    (group, topic): (&str, &str),
+    changes: Vec<OffsetChange>,
+) -> Option<Draft> {
+    let deletes = changes.iter().all(|change| change.to == Position::Absent);
+    let kind = if deletes { kind::OFFSETS_DELETED } else { kind::OFFSETS_RESET };
+    with_offsets(Draft::new(kind, SubjectKind::Group, group).in_topic(topic), changes)
 }
 
 #[cfg(test)]

@@ -6,10 +6,10 @@ use crate::limits::INTERNAL_REPLICAS_MAX;
 use crate::machine::Machine;
 use purlin_base::env::rng;
 use purlin_base::types::{PartitionIndex, TopicId};
-use purlin_metadata::Image;
 use purlin_metadata::limits::GROUP_SHARDS_SINGLE_NODE;
 use purlin_metadata::state::plan::{Layout, plan_replication_factor};
 use purlin_metadata::state::{AlterReassignments, Broker, Command, CreateTopics, NewTopic};
+use purlin_metadata::{Cause, Image};
 use purlin_settings::topic;
 use std::sync::Arc;
 
@@ -98,8 +98,9 @@ impl<M: Machine> Runtime<M> {
             validate_only: false,
             now: self.local.clock.now(),
         });
+        // The topic is the cluster's own, whichever user's request needs it first.
         // A refusal is ignored: the topic exists by now, or no broker can hold it yet.
-        self.local.metadata.propose(command).await.map(drop)
+        Cause::default().scope(self.local.metadata.propose(command)).await.map(drop)
     }
 
     /// Gives the topic more replicas once there are more nodes. Only the node that runs the
@@ -126,7 +127,8 @@ impl<M: Machine> Runtime<M> {
             partitions,
             allow_replication_factor_change: true,
         });
-        if let Err(error) = self.local.metadata.propose(command).await {
+        let cause = Cause::rule("an internal topic gains replicas as nodes join");
+        if let Err(error) = cause.scope(self.local.metadata.propose(command)).await {
             purlin_base::info!(topic = M::TOPIC, %error, "the replication factor was not raised yet");
         }
     }

@@ -24,8 +24,7 @@ const GROUPS_MAX: usize = 32;
 #[derive(Debug, Default)]
 pub(in crate::kafka) struct Conduct {
     has_inspected: AtomicBool,
-    /// How to treat the next commit to each group that the connection has committed to. The key is
-    /// a checksum of the group's name, which may be long.
+    /// How to treat the next commit to each group that the connection has committed to, by [`key`].
     groups: Mutex<BTreeMap<u32, Scrutiny>>,
 }
 
@@ -115,7 +114,8 @@ fn is_admin_client(client_id: Option<&str>) -> bool {
     client_id.is_some_and(|id| id.starts_with(ADMIN_CLIENT_PREFIX))
 }
 
-fn key(group: &str) -> u32 {
+/// A checksum of a group's name, which may be long.
+pub(super) fn key(group: &str) -> u32 {
     crc32c::crc32c(group.as_bytes())
 }
 

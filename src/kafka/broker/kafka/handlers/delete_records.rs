@@ -189,6 +189,12 @@ async fn commit_log_starts(
     committed.map_err(|_| ErrorCode::RequestTimedOut)
 }
 
+/// Whether Kafka Streams deletes the records that it has processed. It does so twice a minute, which
+/// would soon discard an operator's deletions from the history.
+fn is_purge_by_streams(client_id: Option<&str>, topic: &str) -> bool {
+    client_id.is_some_and(|id| id.ends_with("-admin")) && topic.ends_with("-repartition")
+}
+
 /// Records the log starts that have advanced since the image `earlier`, with one event per topic.
 fn record_events(broker: &Broker, call: &Call, earlier: &Image, deletions: &[&Deletion]) {
     let later = broker.context.metadata.image();
@@ -206,6 +212,12 @@ fn record_events(broker: &Broker, call: &Call, earlier: &Image, deletions: &[&De
         }
     }
     for (topic, changes) in by_topic {
+        // A restore raises the log start of its new topics, which deletes nothing.
+        if earlier.running_restore(&topic).is_some()
+            || is_purge_by_streams(call.client_id.as_deref(), topic.as_str())
+        {
+            continue;
+        }
         let draft = Draft::new(kind::RECORDS_DELETED, SubjectKind::Topic, topic);
         if let Some(draft) = events::with_offsets(draft, changes) {
             events::record(broker, call, draft);

@@ -193,7 +193,7 @@ pub(super) async fn alter(
                     named_indexes.push(index);
                     named.push((resource, change));
                 }
-                Target::Loggers => loggers::alter(&change, validate_only)?,
+                Target::Loggers => loggers::alter(broker, call, &change, validate_only)?,
             }
             Ok(())
         }));

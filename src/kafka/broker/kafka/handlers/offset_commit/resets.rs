@@ -2,7 +2,7 @@
 
 use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
-use crate::kafka::events::{self, Evidence, OffsetChange, Position, Scrutiny};
+use crate::kafka::events::{self, Evidence, Listing, OffsetChange, Position, Scrutiny};
 use crate::kafka::handlers::groups;
 use purlin_admin_api::tags::POSITION_TAG;
 use purlin_base::protocol::Str;
@@ -12,6 +12,10 @@ use purlin_base::protocol::messages::offset_commit::{
 use purlin_base::protocol::messages::offset_fetch::{OffsetFetchGroup, OffsetFetchGroupTopic};
 use purlin_base::types::{LeaderEpoch, PartitionIndex, TopicId};
 use purlin_coordinator::{FetchOffsets, Request, Response};
+
+/// Explains the last event of a streak.
+const STREAK_NOTE: &str =
+    "these commits keep coming, so further ones that move forward are omitted";
 
 /// A group's offsets from before a request changed them, in the order of that request.
 pub(in crate::kafka::handlers) struct EarlierOffsets(Vec<Vec<Position>>);
@@ -53,6 +57,8 @@ impl EarlierOffsets {
 
 /// A commit that may turn out to be a reset.
 pub(super) struct PossibleReset {
+    /// Whether one of Purlin's own tools has marked it as a reset.
+    is_marked: bool,
     scrutiny: Scrutiny,
     earlier: EarlierOffsets,
     group_had_members: bool,
@@ -72,10 +78,10 @@ impl PossibleReset {
         let has_leader_epochs = commit.topics.iter().any(|topic| {
             topic.partitions.iter().any(|row| row.committed_leader_epoch >= LeaderEpoch::ZERO)
         });
-        // Purlin's own tools mark their resets.
-        let scrutiny = match commit.unknown_tagged_fields.get(POSITION_TAG) {
-            Some(_) => Scrutiny::Always,
-            None => call.conduct.scrutiny(call.client_id.as_deref(), group, has_leader_epochs),
+        let is_marked = commit.unknown_tagged_fields.get(POSITION_TAG).is_some();
+        let scrutiny = match is_marked {
+            true => Scrutiny::Always,
+            false => call.conduct.scrutiny(call.client_id.as_deref(), group, has_leader_epochs),
         };
         if scrutiny == Scrutiny::Never {
             return None;
@@ -88,7 +94,7 @@ impl PossibleReset {
         let earlier = EarlierOffsets::read(broker, call, group, topics).await;
         let group_had_members =
             scrutiny == Scrutiny::First && has_had_members(broker, call, group).await;
-        Some(Self { scrutiny, earlier, group_had_members })
+        Some(Self { is_marked, scrutiny, earlier, group_had_members })
     }
 
     /// Records the offsets that were committed, if the commit was a reset.
@@ -118,10 +124,26 @@ impl PossibleReset {
             return;
         }
         let image = broker.context.metadata.image();
-        for (topic, changes) in committed {
-            let by_id = image.topic_by_id(topic.topic_id).map(|topic| topic.name.as_str());
-            let name = by_id.unwrap_or(topic.name.as_str());
-            events::record_group_offsets(broker, call, (group, name), changes);
+        let drafts = committed.into_iter().filter_map(|(topic, changes)| {
+            let by_id = image.topic_by_id(topic.topic_id);
+            let name = &by_id.or_else(|| image.topic_by_name(topic.name.as_str()))?.name;
+            // A restore gives every group its saved offsets in a topic that nobody has read yet.
+            if image.running_restore(name).is_some() && !self.is_marked {
+                return None;
+            }
+            events::group_offsets((group, name.as_str()), changes)
+        });
+        let drafts: Vec<_> = drafts.collect();
+        let listing = match drafts.is_empty() || self.is_marked || rewinds {
+            true => Listing::Listed,
+            false => broker.commit_streaks.extend(group, broker.context.clock.monotonic_ms()),
+        };
+        for draft in drafts {
+            match listing {
+                Listing::Listed => events::record(broker, call, draft),
+                Listing::Last => events::record(broker, call, draft.because(STREAK_NOTE)),
+                Listing::Omitted => {}
+            }
         }
     }
 }

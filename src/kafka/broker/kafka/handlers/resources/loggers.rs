@@ -1,9 +1,14 @@
 //! Describes and alters this node's log levels (KIP-412). Changes last until the node stops.
 
 use super::ResourceError;
+use crate::kafka::broker::Broker;
+use crate::kafka::call::Call;
+use crate::kafka::events;
+use purlin_admin_api::events::{SubjectKind, kind};
 use purlin_base::env::loggers::{self, LEVELS, ROOT};
 use purlin_base::protocol::messages::describe_configs::DescribeConfigsResourceResult;
 use purlin_base::protocol::{ErrorCode, Str};
+use purlin_metadata::Draft;
 use purlin_metadata::state::{ConfigChange, ConfigOp, ConfigOpKind};
 
 /// Kafka's number for the source of these configs.
@@ -21,7 +26,12 @@ pub(in super::super) fn describe() -> Vec<DescribeConfigsResourceResult> {
 }
 
 /// Applies all operations, or none.
-pub(super) fn alter(change: &ConfigChange, validate_only: bool) -> Result<(), ResourceError> {
+pub(super) fn alter(
+    broker: &Broker,
+    call: &Call,
+    change: &ConfigChange,
+    validate_only: bool,
+) -> Result<(), ResourceError> {
     let ConfigChange::Incremental(ops) = change else {
         return Err(ResourceError::invalid_request("log levels need IncrementalAlterConfigs"));
     };
@@ -52,8 +62,18 @@ pub(super) fn alter(change: &ConfigChange, validate_only: bool) -> Result<(), Re
         }
     };
     let changes = ops.iter().map(check).collect::<Result<Vec<_>, _>>()?;
-    if !validate_only {
-        loggers::set(changes);
+    if validate_only {
+        return Ok(());
     }
+    // The events come first, because a new level may suppress their log lines.
+    for (name, level) in &changes {
+        let earlier = known.get(name).copied();
+        if earlier != *level {
+            let draft = Draft::new(kind::CONFIG_CHANGED, SubjectKind::Node, broker.context.node_id);
+            let draft = draft.detail(format!("log level of {name}")).was(earlier).became(*level);
+            events::record(broker, call, draft);
+        }
+    }
+    loggers::set(changes);
     Ok(())
 }
