@@ -1,6 +1,7 @@
 //! The state that all client connections of a node share, which every handler is given.
 
 use super::context::Context;
+use super::events::Streaks;
 use super::fetch_session::SessionCache;
 use super::hooks::Hooks;
 use super::producer_ids::ProducerIds;
@@ -35,6 +36,8 @@ pub(crate) struct Broker {
     pub(super) appends: Handover,
     /// The usage that counts against client quotas.
     pub(super) meters: Arc<Meters>,
+    /// Tells the programs that keep committing offsets from the tools that reset them.
+    pub(super) commit_streaks: Streaks,
 }
 
 impl Broker {
@@ -49,6 +52,7 @@ impl Broker {
             appends: Handover::default(),
             auto_creations: Mutex::default(),
             meters: Arc::default(),
+            commit_streaks: Streaks::default(),
         }
     }
 
