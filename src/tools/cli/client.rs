@@ -89,7 +89,10 @@ async fn list(args: ListArgs) -> Result<(), Failure> {
         "omitted": omitted,
         "missing": gathered.missing,
     });
-    inspect::print(&args.cluster.output, &document, &rows, || as_text(&rows, args.quota_commands))?;
+    inspect::print(&args.cluster.output, &document, &rows, || {
+        let window = span::rounded(args.last as i64);
+        Ok(format!("Averages over the last {window}\n\n{}", as_text(&rows, args.quota_commands)?))
+    })?;
     if omitted > 0 {
         let more = counted(omitted as usize, "more client");
         note(&format!("at least {more}; raise --limit, or filter by --user or --client-id"));

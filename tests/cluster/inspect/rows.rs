@@ -44,6 +44,8 @@ fn the_command_in_a_row_throttles_that_client_and_no_other() {
         column(&slow["requests"], "cause").contains(&"a quota".to_owned())
     };
     assert!(has_quota("throttle") && !has_quota("sync,followers"));
+    let mistyped = attempt(&cluster.bootstrap(), "cluster slow --topic tt").all();
+    assert!(mistyped.contains("topic 'tt' does not exist"), "{mistyped}");
 }
 
 #[test]
@@ -98,6 +100,7 @@ fn a_client_id_stays_text_and_a_client_that_left_is_listed() {
         json!([HOSTILE_ID, "ANONYMOUS", "127.0.0.1", 0])
     );
     let own = cluster.output("client list --client-id purlin-cli");
+    assert!(own.starts_with("Averages over the last 5 min\n"), "{own}");
     assert!(own.contains(env!("CARGO_PKG_VERSION")) && !own.contains("forged"), "{own}");
 }
 

@@ -49,8 +49,13 @@ struct Row<'a> {
 
 pub(super) async fn run(args: SlowArgs) -> Result<(), Failure> {
     let SlowArgs { last: window_ms, topic, client_id, stage: stages, limit, cluster } = args;
+    let admin = cluster.admin().await?;
+    if let Some(topic) = &topic {
+        // A mistyped name must not pass for a topic without slow requests.
+        admin.topic(topic).await?;
+    }
     let query = slow::Query { window_ms, topic, client_id, limit: SLOW_REQUESTS_MAX };
-    let mut gathered = cluster.admin().await?.inspect().slow(&query).await?;
+    let mut gathered = admin.inspect().slow(&query).await?;
     if !stages.is_empty() {
         let is_wanted = |stage: Stage| stages.iter().any(|name| name == stage.name());
         gathered.value.requests.retain(|request| longest_stage(request).is_some_and(is_wanted));
