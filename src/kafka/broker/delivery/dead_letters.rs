@@ -23,6 +23,7 @@ use crate::limits::delivery::{
 use bytes::Bytes;
 use purlin_base::env::rng;
 use purlin_base::types::{Offset, PartitionIndex, TopicId};
+use purlin_metadata::Cause;
 use purlin_metadata::state::configs::share::{DeadLetters, accepts_dead_letters};
 use purlin_metadata::state::{Command, CreateTopics, NewTopic, Response};
 use purlin_replication::partition::{Isolation, next_offset};
@@ -303,7 +304,8 @@ impl Delivery {
             now: handles.clock.now(),
         });
         let failed = |why: String| Failure::Transient(format!("{name} was not created: {why}"));
-        let response = handles.metadata.propose(command).await;
+        let cause = Cause::rule("a share group needs it for its dead letters");
+        let response = cause.scope(handles.metadata.propose(command)).await;
         let Response::CreateTopics(results) =
             response.map_err(|error| failed(error.to_string()))?
         else {
