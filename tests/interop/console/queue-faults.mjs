@@ -5,6 +5,7 @@ import { once } from 'node:events'
 import { copyFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import { join } from 'node:path'
+import { setTimeout as pause } from 'node:timers/promises'
 import { click, cluster, logIn, look, lookNarrow, main, open, page, replaceCluster, runShownCommand, shows, showsRow, step } from './browser.mjs'
 import { MARKUP } from './cluster.mjs'
 
@@ -12,7 +13,7 @@ const DELETE_TOPICS = 20
 const ADD_PARTITIONS_TO_TXN = 24
 const PASSWORD = 'a password'
 const SMALL = ['offsets.topic', 'transaction.state.log', 'share.coordinator.state.topic'].map((topic) => `--set=${topic}.num.partitions=1`)
-const PLAIN = [...SMALL, '--set=purlin.console.actions.enable=true']
+const PLAIN = [...SMALL, '--set=purlin.console.actions.enable=true', '--set=log.cleaner.backoff.ms=200']
 
 /** The flags with which commands log in. */
 let login = []
@@ -141,6 +142,29 @@ async function deadLetters() {
     await showsRow('jobs-0 at 40', 'deleted')
     assert.equal(await letterRows().getByRole('link', { name: /^jobs-0/ }).count(), 0)
   })
+
+  await step('a letter links to an aborted job, but not to one that compaction has removed', async () => {
+    await purlin('topic create edits -p 1')
+    await purlin('group alter editors -c errors.deadletterqueue.topic.name=dlq.jobs')
+    await purlin('produce edits -q -K: --batch-bytes 1', 'a:first\nb:replaced\nb:latest\n')
+    const producer = cluster.piped(['produce', 'edits', '-K:', '--transactional-id', 'undone'])
+    producer.stdin.write('c:aborted\n')
+    await purlin('consume edits --from-beginning -n 4 -q --read-uncommitted')
+    await purlin('consume edits --share editors --from-beginning -e -q --drop-unmatched --filter error')
+    await purlin('txn abort undone')
+    producer.kill('SIGKILL')
+    await purlin('produce edits -q -K:', 'd:last\n')
+    await open('share-group?id=editors')
+    await click('edits-0 at 3', 'link')
+    await main.locator('tbody tr:first-child').getByText('aborted', { exact: true }).first().waitFor()
+
+    await purlin('topic alter edits -c cleanup.policy=compact -c max.compaction.lag.ms=100')
+    await open('share-group?id=editors')
+    await showsRow('edits-0 at 1', 'deleted')
+    assert.equal(await main.getByRole('link', { name: 'edits-0 at 1' }).count(), 0)
+    await click('edits-0 at 2', 'link')
+    await main.locator('tbody tr:first-child').getByText('latest', { exact: true }).waitFor()
+  })
 }
 
 async function transactions() {
@@ -209,6 +233,8 @@ async function transactions() {
 
 async function fewRights() {
   let log = ''
+  const denials = () => log.split('\n').filter((line) => /denied/i.test(line))
+  const asAnn = (line) => cluster.run([...line.split(' '), ...login, '-X', 'sasl.username=ann', '-X', `sasl.password=${PASSWORD}`])
   await step('a user with few rights is told what is missing, and no request is denied', async () => {
     await replaceCluster()
     await cluster.startNode(1, ['--secure', ...SMALL])
@@ -243,7 +269,39 @@ async function fewRights() {
     await purlin('acl add --user ann --operation describe --prefix --group purlin-redriv')
     await shows('.stat', /^Dead letters3to redrive/)
     await showsRow('jobs-0 at 2')
-    assert.deepEqual(log.split('\n').filter((line) => /denied/i.test(line)), [])
+    assert.deepEqual(denials(), [])
+  })
+
+  await step('a user without Read is not warned of a transaction that ends soon', async () => {
+    await purlin('topic create refunds -p 1')
+    await purlin('acl add --user ann --operation describe --topic refunds')
+    const producer = await openTransaction('brief', 'refunds')
+    const asked = page.waitForRequest('**/api/v1/topics/refunds')
+    const response = page.evaluate(async () => (await fetch('/api/v1/topics/refunds')).json())
+    await asked
+    // The transaction is still open at the node's first look.
+    await pause(500)
+    producer.stdin.end()
+    assert.deepEqual((await response).holds, [])
+  })
+
+  await step('the commands of a user with few rights are not denied either', async () => {
+    await purlin('acl add --user ann --operation describe-configs --topic payments --topic orders')
+    await purlin('acl remove --user ann --operation read --topic dlq.jobs')
+    await purlin('acl add --user ann --operation describe --topic dlq.jobs')
+    const [payments, orders, mine, withoutRead] = await Promise.all(
+      ['topic describe payments', 'topic describe orders', 'txn describe mine', 'group list'].map((line) => asAnn(`${line} -o json`)))
+    assert.match(payments, /naming it needs Read on the topic/)
+    assert.match(orders, /naming it needs Describe on its transactional id/)
+    assert.equal(JSON.parse(mine).partitions[0].held_offsets, null)
+    assert.match(withoutRead, /that needs Read on the topic dlq.jobs/)
+    await purlin('acl remove --user ann --operation describe-configs --group workers')
+    assert.match(await asAnn('group list -o json'), /that needs DescribeConfigs on this group/)
+
+    // A real denial ends the log, and shows that denials reach it.
+    await assert.rejects(asAnn('txn describe secret'))
+    while (!denials().some((line) => line.includes('secret'))) await once(cluster.nodes[0].child.stderr, 'data', { signal: AbortSignal.timeout(60000) })
+    assert.deepEqual(denials().filter((line) => !line.includes('secret')), [])
   })
 
   await step('a transaction whose id the user may not describe is not called hanging', async () => {
