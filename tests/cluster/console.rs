@@ -248,7 +248,12 @@ fn bad_requests_are_explained_and_nothing_can_be_changed() {
     assert!(head.contains("content-security-policy: default-src 'none'"), "{head}");
     let tag = head.lines().find_map(|line| line.strip_prefix("etag: ")).unwrap();
     assert_eq!(request(&node, "GET /", &format!("Host: localhost\r\nIf-None-Match: {tag}")).0, 304);
-    assert_eq!(http_get(&node.ready().admin, "/assets/../mod.rs").0, 404);
+    let (status, head, _) =
+        request(&node, "GET /assets/manual/using/CONSOLE.md", "Host: localhost");
+    assert!(status == 200 && head.contains("content-type: text/plain"), "{head}");
+    for other in ["../mod.rs", "manual/using/", "manual/using/../CHANGELOG.md"] {
+        assert_eq!(http_get(&node.ready().admin, &format!("/assets/{other}")).0, 404, "{other}");
+    }
     let assets =
         std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src/extensions/console/assets");
     for folder in ["", "actions/", "pages/", "vendor/"] {

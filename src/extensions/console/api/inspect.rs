@@ -7,14 +7,14 @@ use crate::error::Error;
 use crate::params::QueryParams;
 use purlin_admin_api::events::{self, SubjectKind};
 use purlin_admin_api::load::{self, ClientKey, Rates, Sort, View};
-use purlin_admin_api::slow;
+use purlin_admin_api::slow::{self, Stage};
 use purlin_base::types::TimestampMs;
 use purlin_client_core::admin::inspect::{self, Gathered, SLOW_REQUESTS_MAX};
 use purlin_security::access::{Operation, Resource};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-/// How far back each resource looks, unless the request says otherwise. The commands do the same.
+/// How far back each resource looks, unless the request says otherwise.
 const TOP_WINDOW_MS: u64 = 60 * 1_000;
 const CLIENTS_WINDOW_MS: u64 = 5 * 60 * 1_000;
 const SLOW_WINDOW_MS: u64 = 15 * 60 * 1_000;
@@ -125,15 +125,20 @@ pub(super) async fn clients(call: &Call<'_>) -> Result<String, Error> {
 
 /// Serves the slowest recent requests, and the causes of all that the nodes remember.
 pub(super) async fn slow(call: &Call<'_>) -> Result<String, Error> {
-    let params = call.params(&["last", "topic", "client_id", "limit"])?;
+    let params = call.params(&["last", "topic", "client_id", "stage", "limit"])?;
     let limit = params.limit()?;
+    let stage = params.optional_choice("stage", &Stage::ALL.map(Stage::name))?;
     let query = slow::Query {
         window_ms: params.window_ms(slow::WINDOW_MS_MAX)?.unwrap_or(SLOW_WINDOW_MS),
         topic: owned(&params, "topic"),
         client_id: owned(&params, "client_id"),
         limit: SLOW_REQUESTS_MAX,
     };
-    let gathered = call.session().await?.admin.inspect().slow(&query).await?;
+    let mut gathered = call.session().await?.admin.inspect().slow(&query).await?;
+    if stage.is_some() {
+        let requests = &mut gathered.value.requests;
+        requests.retain(|request| inspect::longest_stage(request).map(Stage::name) == stage);
+    }
     let all = &gathered.value.requests;
     let describe = |request: &slow::Request| {
         let name = inspect::client_name(&request.client);
