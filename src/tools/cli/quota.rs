@@ -1,7 +1,7 @@
 //! `purlin quota`: sets, removes and lists client quotas.
 
-use super::user::user_name;
 use purlin_base::ordered::CollectTree as _;
+use purlin_client_core::admin::Quotas;
 use purlin_security::access::{Entity, EntityType, Quota, QuotaKind, Rate};
 use purlin_terminal::connect::{ClusterArgs, block_on};
 use purlin_terminal::failure::Failure;
@@ -30,7 +30,7 @@ pub(super) enum QuotaCommand {
 #[derive(Debug, clap::Args)]
 struct EntityFlags {
     /// This user; ANONYMOUS stands for clients without a login
-    #[arg(short = 'u', long, value_name = "NAME", value_parser = quota_user)]
+    #[arg(short = 'u', long, value_name = "NAME")]
     user: Option<String>,
     /// Each user without a quota of its own
     #[arg(long, conflicts_with = "user")]
@@ -91,11 +91,6 @@ pub(super) struct ListArgs {
     entity: EntityFlags,
     #[command(flatten)]
     cluster: ClusterArgs,
-}
-
-/// Parses the name of a quota's user. No user can be created as `ANONYMOUS`, but it can have a quota.
-fn quota_user(text: &str) -> Result<String, String> {
-    if text == "ANONYMOUS" { Ok(text.to_owned()) } else { user_name(text) }
 }
 
 fn unescaped(text: &str) -> Result<String, String> {
@@ -175,6 +170,7 @@ pub(super) fn run(command: QuotaCommand) -> Result<(), Failure> {
 
 async fn set(args: SetArgs) -> Result<(), Failure> {
     let entity = args.entity.entity()?;
+    Quotas::check_user(&entity).map_err(Failure::Usage)?;
     args.quotas.iter().try_for_each(|(kind, _)| entity.check(*kind)).map_err(Failure::Usage)?;
     let values = args.quotas.iter().map(|(kind, rate)| (*kind, Some(rate.get()))).collect();
     let admin = args.cluster.admin().await?;
@@ -192,6 +188,8 @@ async fn remove(args: RemoveArgs) -> Result<(), Failure> {
         quota.entity == entity && (args.keys.is_empty() || args.keys.contains(&quota.kind))
     });
     if quotas.is_empty() {
+        // Kafka's tools store any name, so a doubtful one is refused only if it has no quota.
+        Quotas::check_user(&entity).map_err(Failure::Usage)?;
         return Err(Failure::new(format!("there is no such quota for {entity}"), SHOW_COMMAND));
     }
     let values = quotas.iter().map(|quota| (quota.kind, None)).collect();
@@ -205,6 +203,7 @@ async fn remove(args: RemoveArgs) -> Result<(), Failure> {
 
 async fn list(args: ListArgs) -> Result<(), Failure> {
     let filter = args.entity.parts().next().map(|_| args.entity.entity()).transpose()?;
+    filter.iter().try_for_each(Quotas::check_user).map_err(Failure::Usage)?;
     let mut quotas = args.cluster.admin().await?.quotas().list().await?;
     quotas.retain(|quota| {
         let mut parts = filter.iter().flat_map(Entity::parts);

@@ -139,6 +139,7 @@ fn mistakes_are_refused_before_any_node_is_asked() {
         ("top --last 1h", "only the last 15 min"),
         ("top clients --topic t", "only topics and partitions"),
         ("client list --limit 0", "from 1 to"),
+        ("quota set --user User:alice producer_byte_rate=1K", "alice"),
         ("cluster slow --last 2h", "only the last 60 min"),
         ("cluster events --kind config_change", "config_changed"),
         ("cluster events --since 1800000000", "looks like seconds"),
