@@ -8,6 +8,7 @@ use super::error::Error;
 use super::{Host, Local};
 use crate::limits::console::NODE_WAIT_MS;
 use denials::RecentDenials;
+use purlin_base::metrics;
 use purlin_client_core::{Address, Cluster, ClusterOptions};
 use purlin_metadata::Image;
 use purlin_metadata::state::Endpoint;
@@ -34,6 +35,9 @@ pub(super) struct Permissions {
     /// Whether ACLs for groups of users are in force.
     applies_groups: bool,
     session: Session,
+    /// Whether a denial that was audited lately is audited again. An open page repeats its
+    /// requests, so this is set only for actions.
+    audits_repeats: bool,
 }
 
 impl Permissions {
@@ -44,7 +48,13 @@ impl Permissions {
             image: Arc::clone(&local.image),
             applies_groups: local.image.applies_groups(local.node, &local.config),
             session,
+            audits_repeats: false,
         }
+    }
+
+    /// As [`Self::of`], but every denial is audited.
+    pub(super) fn for_action(local: &Local, caller: &AdminCaller) -> Self {
+        Self { audits_repeats: true, ..Self::of(local, caller) }
     }
 
     /// The access rules that are in force, in the form that `Policy` takes.
@@ -103,14 +113,10 @@ impl Permissions {
             self.session.principal,
             in_words(resource)
         );
-        // An open page repeats its requests, and only looks. Each attempt at a change is audited.
-        let only_looks = match operation {
-            Operation::Describe | Operation::DescribeConfigs => true,
-            Operation::Read => resource.kind != ResourceType::Group,
-            _ => false,
-        };
-        if !only_looks || DENIALS.is_new((self.session.address, &message), Instant::now()) {
+        if self.audits_repeats || DENIALS.is_new((self.session.address, &message), Instant::now()) {
             self.policy.authorize(self.enforced(), &self.session, operation, resource, "console");
+        } else {
+            metrics::denied(resource.kind.name(), operation.name());
         }
         Err(Error::Forbidden(message))
     }

@@ -30,8 +30,8 @@ use purlin_base::protocol::messages::describe_client_quotas::DescribeClientQuota
 use purlin_base::protocol::messages::describe_user_scram_credentials::DescribeUserScramCredentialsRequest;
 use purlin_base::protocol::{ErrorCode, Str, TaggedFields};
 use purlin_security::access::{
-    Acl, AclFilter, Entity, Membership, MembershipList, NameMatch, Quota, QuotaKind,
-    ScramCredential, ScramMechanism,
+    Acl, AclFilter, Entity, EntityType, Membership, MembershipList, NameMatch, Principal, Quota,
+    QuotaKind, ScramCredential, ScramMechanism, check_typed_user_name,
 };
 use std::sync::Arc;
 
@@ -370,6 +370,16 @@ pub struct Quotas<'a> {
 impl<'a> Quotas<'a> {
     pub(super) fn new(cluster: &'a Arc<Cluster>) -> Self {
         Self { cluster }
+    }
+
+    /// Checks the user of a quota's entity as a person typed it. Clients without a login can have a
+    /// quota, although no user can be created for them.
+    #[doc(hidden)]
+    pub fn check_user(entity: &Entity) -> Result<(), String> {
+        let user_key = EntityType::User.key();
+        let user = entity.parts().find_map(|(key, name)| name.filter(|_| key == user_key));
+        let user = user.filter(|name| !Principal::user(name).is_anonymous());
+        user.map_or(Ok(()), check_typed_user_name)
     }
 
     /// Every quota, sorted by entity.

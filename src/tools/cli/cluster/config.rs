@@ -155,9 +155,9 @@ async fn get(args: GetArgs) -> Result<(), Failure> {
             return Err(unknown_setting_failure(key, names()));
         }
         for ExplainedConfig { entry, explanation } in configs {
-            let is_changed = entry.source != "default" || explanation.note.is_some();
-            let is_shown =
-                args.keys.contains(&entry.name) || args.all || (args.keys.is_empty() && is_changed);
+            let is_shown = args.keys.contains(&entry.name)
+                || args.all
+                || (args.keys.is_empty() && entry.source != "default");
             let origin = explanation.origin.filter(|origin| origin != entry.source);
             let same = rows.iter_mut().find(|row| {
                 (&row.key, &row.value, row.source) == (&entry.name, &entry.value, entry.source)

@@ -5,6 +5,7 @@ mod delete_records;
 mod describe;
 
 use super::confirm::{Confirm, is_stderr_terminal};
+use purlin_base::ordered::SortDyn as _;
 use purlin_base::protocol::ErrorCode;
 use purlin_client_core::admin::assessment::{Assessment, Assessor};
 use purlin_client_core::admin::{
@@ -14,6 +15,7 @@ use purlin_client_core::cluster::TopicInfo;
 use purlin_client_core::{Admin, Error};
 use purlin_records::spelling::did_you_mean;
 use purlin_records::spelling::nearest;
+use purlin_settings::Visibility;
 use purlin_terminal::connect::{ClusterArgs, block_on};
 use purlin_terminal::failure::Failure;
 use purlin_terminal::output::{Output, table};
@@ -251,7 +253,30 @@ async fn known_keys(admin: &Admin) -> Vec<String> {
 /// set.
 async fn all_configs(admin: &Admin, topic: &str) -> Result<Vec<ConfigEntry>, Failure> {
     let configs = admin.configs().explain(&Resource::Topic(topic.to_owned())).await?;
-    Ok(configs.into_iter().map(|config| config.entry).collect())
+    let mut entries: Vec<ConfigEntry> = configs.into_iter().map(|config| config.entry).collect();
+    // Nodes up to 0.1.4 explain nothing, and so leave those out.
+    let omitted = omitted_defaults(&entries);
+    if !omitted.is_empty() && admin.features().is_purlin().await? {
+        entries.extend(omitted);
+        entries.sort_dyn_by(|entry, other| entry.name.cmp(&other.name));
+    }
+    Ok(entries)
+}
+
+/// The defaults of the configs that are listed only where they are set, and that `entries` lacks.
+fn omitted_defaults(entries: &[ConfigEntry]) -> Vec<ConfigEntry> {
+    let omitted = purlin_settings::TOPIC.iter().filter(|definition| {
+        definition.listed == Visibility::WhereSet
+            && entries.iter().all(|entry| entry.name != definition.name())
+    });
+    let defaults = omitted.map(|definition| ConfigEntry {
+        name: definition.name().to_owned(),
+        value: definition.default.map(str::to_owned),
+        source: "default",
+        read_only: false,
+        documentation: Some(definition.doc.to_owned()),
+    });
+    defaults.collect()
 }
 
 #[derive(Serialize)]
@@ -421,5 +446,20 @@ async fn delete_one(
             let known = admin.all_topics().await?.topics.keys().cloned().collect();
             Err(Error::UnknownTopic { topic: name.to_owned(), known }.into())
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_configs_that_a_node_omitted_are_added() {
+        let mut listed = omitted_defaults(&[]);
+        assert!(omitted_defaults(&listed).is_empty());
+        listed.retain(|entry| entry.name != "purlin.deletion.protection");
+        let [added] = &omitted_defaults(&listed)[..] else { panic!("one config is omitted") };
+        assert_eq!(added.name, "purlin.deletion.protection");
+        assert_eq!((added.value.as_deref(), added.source), (Some("false"), "default"));
     }
 }

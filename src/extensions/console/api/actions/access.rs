@@ -8,6 +8,7 @@ use crate::fields::Fields;
 use crate::limits::access::PASSWORD_BYTES_MAX;
 use crate::limits::console::PAGE_ROWS_MAX;
 use crate::session::Session;
+use purlin_client_core::admin::Quotas;
 use purlin_client_core::admin::acl_review::AclReview;
 use purlin_security::access::{
     Acl, AclFilter, CLUSTER_NAME, Entity, Operation, Principal, QuotaKind, Resource, ResourceType,
@@ -172,10 +173,7 @@ pub(super) async fn change_quota(
     let kind = QuotaKind::from_key(fields.required("quota")?).map_err(Error::BadRequest)?;
     let mut rate = None;
     if sets {
-        let user = entity.parts().find_map(|(key, name)| name.filter(|_| key == "user"));
-        // Clients without a login can have a quota, although no user can be created for them.
-        let user = user.filter(|name| !Principal::user(name).is_anonymous());
-        user.map_or(Ok(()), check_typed_user_name).map_err(Error::BadRequest)?;
+        Quotas::check_user(&entity).map_err(Error::BadRequest)?;
         entity.check(kind).map_err(Error::BadRequest)?;
         let value = units::quota_rate(kind, fields.required("value")?);
         rate = Some(value.map_err(Error::BadRequest)?.get());

@@ -14,6 +14,7 @@ mod topics;
 use super::call::{Call, to_json};
 use crate::error::Error;
 use crate::fields;
+use crate::login::Permissions;
 use axum::body::Body;
 use purlin_settings::broker::CONSOLE_ACTIONS_ENABLE;
 
@@ -28,6 +29,8 @@ pub(super) fn check_enabled(call: &Call<'_>) -> Result<(), Error> {
 /// Runs the action called `name` with the fields in `body`, and returns its result as JSON.
 pub(super) async fn run(call: &Call<'_>, name: &str, body: Body) -> Result<String, Error> {
     check_enabled(call)?;
+    let permissions = Permissions::for_action(&call.local, call.caller);
+    let call = &Call { permissions, local: call.local.clone(), ..*call };
     let body = &fields::read(body).await?;
     to_json(&match name {
         "produce" => produce::produce(call, body).await?,

@@ -57,7 +57,7 @@ const hasDefault = (config) => config.source === 'default' && config.note === nu
  */
 function configTable(view, configs, edit) {
   const search = (view.query.get('search') ?? '').trim().toLowerCase()
-  const shown = configs.filter((one) => one.name.includes(search) && !(view.query.has('changed') && hasDefault(one)))
+  const shown = configs.filter((one) => one.name.includes(search) && !(view.query.has('changed') && one.source === 'default'))
   shown.sort((a, b) => Number(hasDefault(a)) - Number(hasDefault(b)))
   if (shown.length === 0) return empty(search ? 'Nothing matches the search' : 'Every config has its default')
   return table(shown, [

@@ -9,6 +9,7 @@ use crate::kafka::broker::Broker;
 use crate::kafka::call::Call;
 use crate::kafka::context::Context;
 use crate::kafka::read_only::ReadOnlyMode;
+use explain::Explainer;
 use purlin_admin_api::tags::EXPLAIN_TAG;
 use purlin_base::protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
@@ -52,6 +53,7 @@ pub(in crate::kafka) async fn handle(
     let is_outdated =
         ReadOnlyMode::of(broker, call).is_some_and(|mode| mode.has_outdated_metadata());
     let explains = request.unknown_tagged_fields.get(EXPLAIN_TAG).is_some();
+    let explainer = explains.then(|| Explainer::new(&broker.context, &image, call));
     let trim = |mut row: DescribeConfigsResourceResult| {
         if !request.include_synonyms {
             row.synonyms = Vec::new();
@@ -82,7 +84,7 @@ pub(in crate::kafka) async fn handle(
                 resource,
             ));
         }
-        match describe_resource(&broker.context, &image, resource, explains) {
+        match describe_resource(&broker.context, &image, resource, explainer.as_ref()) {
             // A node that restarted without a quorum only serves reads, and its configs may be
             // outdated. It still describes a broker's configs, because tools read those to identify
             // the node.
@@ -178,15 +180,15 @@ fn describe_resource(
     context: &Context,
     image: &Image,
     requested: &DescribeConfigsResource,
-    explains: bool,
+    explainer: Option<&Explainer<'_>>,
 ) -> Result<Vec<DescribeConfigsResourceResult>, ResourceError> {
     Ok(match resolve_target(context, requested)? {
-        Target::Standard(resource) if explains => {
-            explain::rows(context, image, &resource, entries(context, image, resource.clone())?)
-        }
-        Target::Standard(resource) => {
-            entries(context, image, resource)?.into_iter().map(to_response_row).collect()
-        }
+        Target::Standard(resource) => match explainer {
+            Some(explainer) => {
+                explainer.rows(&resource, entries(context, image, resource.clone())?)
+            }
+            None => entries(context, image, resource)?.into_iter().map(to_response_row).collect(),
+        },
         Target::Named(resource) => named::describe(context, image, &resource),
         Target::Loggers => loggers::describe(),
     })

@@ -5,6 +5,7 @@
 //! where `log.retention.ms` or another node's longer retention overrides it.
 
 use super::to_response_row;
+use crate::kafka::call::Call;
 use crate::kafka::context::Context;
 use purlin_admin_api::configs::Explanation;
 use purlin_admin_api::tags::EXPLAIN_TAG;
@@ -13,39 +14,11 @@ use purlin_base::protocol::messages::describe_configs::DescribeConfigsResourceRe
 use purlin_metadata::Image;
 use purlin_metadata::state::configs::defaults::{self, Difference};
 use purlin_metadata::state::configs::{
-    ConfigEntry, ConfigResource, ConfigSource, StaticConfigs, canonical, remote_url,
+    ConfigEntry, ConfigResource, ConfigSource, canonical, remote_url,
 };
+use purlin_security::access::{Operation, Resource};
 use purlin_settings::broker::REMOTE_URL;
 use purlin_settings::{SafeValueRule, Setting, Visibility};
-
-/// The response's rows for the entries of a resource, each with its explanation.
-pub(super) fn rows(
-    context: &Context,
-    image: &Image,
-    resource: &ConfigResource,
-    mut entries: Vec<ConfigEntry>,
-) -> Vec<DescribeConfigsResourceResult> {
-    let statics = context.statics();
-    let differences = defaults::differences(image.state(), context.node_id, &statics);
-    let explainer = Explainer { context, image, statics: &statics, differences };
-    if matches!(resource, ConfigResource::Topic(_)) {
-        add_unset_topic_configs(&mut entries);
-    }
-    let row = |entry: ConfigEntry| {
-        let explanation = match resource {
-            ConfigResource::Topic(_) => explainer.of_topic(&entry),
-            ConfigResource::Broker(_) => explainer.of_broker(&entry),
-            ConfigResource::BrokerDefault => None,
-        };
-        let explanation = explanation.filter(|found| *found != Explanation::default());
-        let mut row = to_response_row(entry);
-        if let Some(json) = explanation.and_then(|found| serde_json::to_vec(&found).ok()) {
-            row.unknown_tagged_fields.push(EXPLAIN_TAG, json.into());
-        }
-        row
-    };
-    entries.into_iter().map(row).collect()
-}
 
 /// Adds the topic configs that Kafka's tools see only where they are set.
 fn add_unset_topic_configs(entries: &mut Vec<ConfigEntry>) {
@@ -68,16 +41,49 @@ fn add_unset_topic_configs(entries: &mut Vec<ConfigEntry>) {
     entries.sort_dyn_by_key(|entry| entry.name);
 }
 
-/// Explains the configs of one node at one moment.
-struct Explainer<'a> {
+/// Explains the configs of one node to one caller.
+pub(super) struct Explainer<'a> {
     context: &'a Context,
     image: &'a Image,
-    statics: &'a StaticConfigs,
-    /// The settings on which the nodes disagree.
+    /// The settings on which the nodes disagree, if the caller may describe brokers' configs.
     differences: Vec<Difference>,
 }
 
-impl Explainer<'_> {
+impl<'a> Explainer<'a> {
+    pub(super) fn new(context: &'a Context, image: &'a Image, call: &Call) -> Self {
+        let differences = if call.access.allows(Operation::DescribeConfigs, Resource::CLUSTER) {
+            defaults::differences(image.state(), context.node_id, &context.statics())
+        } else {
+            Vec::new()
+        };
+        Self { context, image, differences }
+    }
+
+    /// The response's rows for the entries of a resource, each with its explanation.
+    pub(super) fn rows(
+        &self,
+        resource: &ConfigResource,
+        mut entries: Vec<ConfigEntry>,
+    ) -> Vec<DescribeConfigsResourceResult> {
+        if matches!(resource, ConfigResource::Topic(_)) {
+            add_unset_topic_configs(&mut entries);
+        }
+        let row = |entry: ConfigEntry| {
+            let explanation = match resource {
+                ConfigResource::Topic(_) => self.of_topic(&entry),
+                ConfigResource::Broker(_) => self.of_broker(&entry),
+                ConfigResource::BrokerDefault => None,
+            };
+            let explanation = explanation.filter(|found| *found != Explanation::default());
+            let mut row = to_response_row(entry);
+            if let Some(json) = explanation.and_then(|found| serde_json::to_vec(&found).ok()) {
+                row.unknown_tagged_fields.push(EXPLAIN_TAG, json.into());
+            }
+            row
+        };
+        entries.into_iter().map(row).collect()
+    }
+
     fn of_topic(&self, entry: &ConfigEntry) -> Option<Explanation> {
         let setting = purlin_settings::topic(entry.name)?;
         let is_inherited = entry.source != ConfigSource::Topic;
@@ -132,7 +138,8 @@ impl Explainer<'_> {
             let computed = self.context.config.computed_default(setting);
             return computed.filter(|_| entry.value.is_none()).map(|value| (value, None));
         };
-        let layers = self.image.config_layers(None, self.context.node_id, self.statics);
+        let statics = self.context.statics();
+        let layers = self.image.config_layers(None, self.context.node_id, &statics);
         let value = in_unit_of(name, Some(topic), &layers.topic_text(topic));
         let is_overridden = entry.value.as_ref().is_some_and(|own| own.trim() != value);
         let note = is_overridden.then(|| {
