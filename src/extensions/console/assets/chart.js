@@ -30,7 +30,7 @@ export class Chart {
   #total = h('strong', {}, UNKNOWN)
   #legend = h('div', { class: 'legend' })
   #area = h('div', { class: 'plot' })
-  #markRow = h('div', { class: 'marks' })
+  #markRow = h('div', { class: 'marks', onmouseleave: () => this.#placeMarks() })
 
   /**
    * @param {string} title
@@ -101,7 +101,8 @@ export class Chart {
   #placeMarks() {
     const plot = this.#plot
     const { startMs } = this
-    if (!plot || startMs === null) return
+    // A mark that moved away from the pointer would close the text that is being read.
+    if (!plot || startMs === null || this.#markRow.querySelector('.mark:hover')) return
     /** @type {{ x: number, marks: Mark[] }[]} */
     const groups = []
     for (const mark of this.#marks.filter(({ timeMs }) => timeMs >= startMs)) {
@@ -113,7 +114,7 @@ export class Chart {
     }
     update(this.#markRow, groups.map(({ x, marks }) => {
       const lines = marks.slice(0, TIP_LINES_MAX).map(({ timeMs, text }) => ({ when: time(timeMs).slice(11, 19), text }))
-      const range = `since=${marks[0].timeMs}&until=${Number(marks.at(-1)?.timeMs) + 1}`
+      const range = `since=${marks[0].timeMs}&until=${marks.at(-1)?.timeMs}`
       const href = `${this.#marksHref}${this.#marksHref.includes('?') ? '&' : '?'}${range}`
       return h('div', { class: 'mark' },
         h('button', { style: `left: ${x.toFixed(0)}px`, 'aria-label': `${counted(marks.length, 'event')} at ${lines[0].when}: ${lines[0].text}` }, marks.length > 9 ? '+' : marks.length > 1 && marks.length),

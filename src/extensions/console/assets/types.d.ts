@@ -72,7 +72,7 @@ export interface SlowRequest {
   total_ms: number; stages: Record<string, number>; cause: string; error: Maybe<string>
 }
 export interface SlowRequests extends Gathered {
-  requests: SlowRequest[]; omitted: number; causes: { cause: string; requests: number; slowest_ms: number }[]
+  requests: SlowRequest[]; omitted: number; causes: { cause: string; requests: number; slowest_ms: number; total_ms: number }[]
 }
 export interface ClusterEvent {
   sequence: number; time: number; kind: string; subject: { kind: string; name: string }

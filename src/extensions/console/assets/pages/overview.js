@@ -3,10 +3,10 @@
 /** @import { ClusterCounts, Health, Maybe, Nodes, Page, Reason, Traffic, View } from '../types' */
 import { Chart } from '../chart.js'
 import { h, icon, update } from '../dom.js'
-import { bytes, count, counted, sentence, short, withQuery } from '../format.js'
+import { bytes, count, counted, sentence, short, time, withQuery } from '../format.js'
 import { eventMarks } from '../inspection.js'
 import { connected, prose } from '../prose.js'
-import { card, commandLine, empty, stat, toneOf } from '../widgets.js'
+import { card, commandLine, empty, notice, stat, toneOf } from '../widgets.js'
 import { nodeTable } from './nodes.js'
 import { PROBLEMS } from './replicas.js'
 
@@ -117,6 +117,29 @@ function counts(cluster) {
 }
 
 /**
+ * What the legend says about a node whose line does not span the chart.
+ * @param {Traffic['nodes'][number]} node
+ * @param {number} startMs the time of the chart's first sample
+ */
+function gapNote({ responds, samples }, startMs) {
+  /** @param {number[]} sample */
+  const clock = ([at]) => time(at).slice(11, 19)
+  if (samples.length === 0) return responds ? null : 'no response'
+  if (!responds) return `no response; unknown after ${clock(samples[samples.length - 1])}`
+  return samples[0][0] - startMs > GAP_MS ? `unknown before ${clock(samples[0])}` : null
+}
+
+/**
+ * Names the nodes that failed before the serving node had fetched any of their traffic.
+ * @param {Traffic['nodes']} nodes
+ */
+function missingTraffic(nodes) {
+  const ids = nodes.filter(({ responds, samples }) => !responds && samples.length === 0).map(({ id }) => id)
+  return ids.length > 0 && notice('info', h('strong', {}, `The charts lack the traffic of ${ids.length === 1 ? 'node' : 'nodes'} ${ids.join(', ')}, also from before the failure. `),
+    'Each node keeps its own in memory, and this node fetches a copy only while its console is open.')
+}
+
+/**
  * @param {Chart[]} charts one for each value of a sample
  * @param {Traffic['nodes']} nodes
  */
@@ -129,7 +152,7 @@ function showTraffic(charts, nodes) {
   const times = sampled.flatMap((at, index) => (at - (sampled[index - 1] ?? at) > GAP_MS ? [at - 1, at] : [at]))
   charts.forEach((chart, column) => chart.show(times, nodes.map((node, index) => ({
     label: `Node ${node.id}`,
-    note: node.responds ? null : 'no response',
+    note: gapNote(node, times[0]),
     values: times.map((at) => byTime[index].get(at)?.[column + 1] ?? null),
   }))))
 }
@@ -142,6 +165,7 @@ function showTraffic(charts, nodes) {
 export function overviewPage(view, report) {
   const top = h('div')
   const stats = h('div', { class: 'stats' })
+  const gaps = h('div')
   const list = h('div')
   const charts = [
     new Chart('Produced', (value) => `${bytes(value)}/s`, view.closed),
@@ -153,7 +177,7 @@ export function overviewPage(view, report) {
   return {
     title: 'Overview',
     command: () => [['cluster', 'health']],
-    body: [top, stats, traffic, list],
+    body: [top, stats, gaps, traffic, list],
     async load() {
       /** @type {Health} */
       const health = await view.get('health')
@@ -162,11 +186,13 @@ export function overviewPage(view, report) {
       update(stats, health.cluster && counts(health.cluster))
       traffic.hidden = !health.cluster
       if (!health.cluster) {
+        update(gaps)
         return update(list, card('Counts, traffic and nodes', null, empty('These are unknown', 'They come from the Kafka listeners, which this node does not reach.')))
       }
       /** @type {[Traffic, Nodes]} */
       const [history, { nodes }] = await Promise.all([view.get('traffic'), view.get('nodes')])
       showTraffic(charts, history.nodes)
+      update(gaps, missingTraffic(history.nodes))
       marks()
       update(list, card('Nodes', h('a', { href: '#/nodes' }, 'Details'), nodeTable(nodes, false)))
     },

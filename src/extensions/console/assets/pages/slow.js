@@ -49,12 +49,13 @@ function target({ api, topic, partition, error }) {
 
 /** @param {SlowRequests['causes']} causes */
 function causesCard(causes) {
-  const total = causes.reduce((sum, { requests }) => sum + requests, 0)
+  const total = causes.reduce((sum, cause) => sum + cause.total_ms, 0)
   return card('What they waited for', null, table(causes.slice(0, CAUSES_MAX), [
     { title: 'Cause', class: 'wrap', cell: ({ cause }) => h('strong', {}, sentence(printable(cause))) },
-    { title: 'Requests', class: 'number', cell: ({ requests }) => h('span', { class: 'inline' }, count(requests), meter(requests / total)) },
+    { title: 'Time in all', class: 'number', cell: ({ total_ms: ms }) => h('span', { class: 'inline' }, millis(ms), meter(ms / total)) },
+    { title: 'Requests', class: 'number', cell: ({ requests }) => count(requests) },
     { title: 'Slowest', class: 'number', cell: ({ slowest_ms: ms }) => millis(ms) },
-  ]), causes.length > CAUSES_MAX && h('footer', {}, `The commonest ${CAUSES_MAX} of ${count(causes.length)} causes`))
+  ]), causes.length > CAUSES_MAX && h('footer', {}, `The ${CAUSES_MAX} of ${count(causes.length)} causes that cost most time`))
 }
 
 /**
@@ -65,7 +66,11 @@ export function slowPage(view) {
   const live = new Live(view)
   const above = h('div', { class: 'stack' })
   const list = h('div', { class: 'dense' })
-  const tools = [menu(view, 'last', 'Window', WINDOWS, WINDOW_DEFAULT), filter(view, 'topic', 'Topic'), filter(view, 'client_id', 'Client id'), live.button]
+  const byStage = Object.fromEntries(Object.entries(STAGES).map(([stage, [title]]) => [stage, `Most time in: ${title}`]))
+  const tools = [
+    menu(view, 'last', 'Window', WINDOWS, WINDOW_DEFAULT), menu(view, 'stage', 'Stage', { '': 'All stages', ...byStage }, ''),
+    filter(view, 'topic', 'Topic'), filter(view, 'client_id', 'Client id'), live.button,
+  ]
   const last = () => view.query.get('last') ?? WINDOW_DEFAULT
 
   /** @param {SlowRequests} slow */
@@ -87,20 +92,27 @@ export function slowPage(view) {
     ]
   }
 
+  function nothing() {
+    const isByName = view.query.has('topic') || view.query.has('client_id')
+    return isByName || view.query.has('stage')
+      ? empty('No slow request matches', isByName && 'Type the whole name or id.')
+      : empty('No slow requests in this time', 'A wait that the client asked for, such as a long poll, does not count.')
+  }
+
   return {
     title: 'Slow requests',
     command: () => [['cluster', 'slow'], [], [
       '--last', last(), ...option('--topic', view.query.get('topic')), ...option('--client-id', view.query.get('client_id')),
-      ...option('--limit', view.query.get('limit') ?? ROWS_DEFAULT),
+      ...option('--stage', view.query.get('stage')), ...option('--limit', view.query.get('limit') ?? ROWS_DEFAULT),
     ]],
     body: [above, card(null, tools, list)],
     pause: live.pause,
     async load() {
       /** @type {SlowRequests | null} */
-      const slow = await live.get('slow', { ...passed(view, 'topic', 'client_id', 'limit'), last: last() })
+      const slow = await live.get('slow', { ...passed(view, 'topic', 'client_id', 'stage', 'limit'), last: last() })
       if (!slow) return
       update(above, incompleteNotice(slow, 'The requests that were served there are not included.'), ownOnlyNotice('requests'), slow.causes.length > 0 && causesCard(slow.causes))
-      update(list, slow.requests.length > 0 ? rows(slow) : empty('No slow requests in this time', 'A wait that the client asked for, such as a long poll, does not count.'))
+      update(list, slow.requests.length > 0 ? rows(slow) : nothing())
     },
   }
 }
