@@ -222,6 +222,48 @@ async function searches() {
   })
 }
 
+async function longSearches() {
+  const old = Date.now() - DAY_MS
+  const bulk = (count) => upTo(count).map(() => ({ partition: 1, value: randomBytes(40000).toString('hex') }))
+
+  await step('a search pauses soon after its range of times, and goes on if asked', async () => {
+    // Partition 0 ends with the marker of a transaction, and the last record of partition 1 is out of order.
+    await cluster.produce('vast', [{ partition: 0, timestamp: old, value: 'early' }], '--transactional-id', 'vast')
+    await cluster.produce('vast', [...bulk(120), { partition: 1, timestamp: old, value: 'late' }])
+    await cluster.run(['quota', 'set', '--client-id', 'purlin-console', 'consumer_byte_rate=300000'])
+    await search('vast', { range: 'time', from: old, until: old + 1000 })
+    await shows('.pager', /^Searching1 match.*past the range/)
+    await shows('.pager', /^Paused1 match.*past the range/)
+    await cluster.run(['quota', 'remove', '--client-id', 'purlin-console'])
+    await click('Continue')
+    await shows('.pager', /^Done2 matches in [^;]*$/)
+    assert.deepEqual((await rows()).sort(), ['0:0', '1:120'])
+  })
+
+  await step('a range that ends before it starts is refused', async () => {
+    await finds('late', { range: 'offset', from: 5, until: 6 }, ['0:5'])
+    const before = main.getByLabel('Before', { exact: true })
+    await before.fill('4')
+    await click('Search')
+    assert.match(await before.evaluate((input) => input.validationMessage), /before it starts/)
+    await main.getByLabel('From', { exact: true }).fill('2')
+    await click('Search')
+    await shows('.pager', /^Done2 matches/)
+  })
+
+  await step('a search ends when its topic is created again, or deleted', async () => {
+    await search('vast', { filter: 'last(range(20000)) > 0 and .offset % 2 == 0' })
+    for (const fate of ['deleted and created again', 'deleted']) {
+      if (fate === 'deleted') await click('Search')
+      await shows('.pager', /^Searching[1-9]/)
+      await cluster.run(['topic', 'delete', 'vast', '--yes'])
+      if (fate !== 'deleted') await create('vast', 2).then(() => cluster.produce('vast', bulk(120)))
+      await shows('.notice', `The topic was ${fate} during the search`)
+      assert.deepEqual(await rows(), [])
+    }
+  })
+}
+
 async function failover() {
   // Each partition is larger than what a search fetches ahead, and the filter takes its time.
   const RECORDS = 60
@@ -230,6 +272,9 @@ async function failover() {
   await step('a leader that fails during a search costs no match, and repeats none', async () => {
     await cluster.produce('large', upTo(3 * RECORDS).map((number) => ({ partition: number % 3, value: randomBytes(40000).toString('hex') })))
     await cluster.produce('single', upTo(3).map((partition) => ({ partition, value: 'one copy' })))
+    for (const [partition, node] of [[0, '1'], [1, '3']]) await cluster.run(['partition', 'reassign', `gap:${partition}`, '--to', node, '--yes'])
+    await cluster.produce('gap', numbered('entry', 60).map((record) => ({ ...record, partition: 0 })))
+    await cluster.produce('gap', [{ partition: 1, value: 'out of reach' }])
     const leaders = await (await page.request.get(`http://${cluster.nodes[0].admin}/api/v1/topics/large`)).json()
     assert.ok(leaders.partitions.items.some(({ leader }) => leader === 3))
     await search('large', { filter })
@@ -241,13 +286,20 @@ async function failover() {
     assert.deepEqual((await rows()).sort(), expected.sort())
   })
 
-  await step('a search names the partition that has no leader, and continues there', async () => {
+  await step('Search and Records name the partition that has no leader, and read it once it has one', async () => {
     await search('single', { text: 'one copy' })
     await shows('.pager', /^Incomplete2 matches/)
     const found = await rows()
     const missing = upTo(3).find((partition) => !found.includes(`${partition}:0`))
     await shows('.notice', `Partition ${missing} has no leader`)
+    const other = await page.context().newPage()
+    await other.goto(page.url().replace(/#.*/, '#/topics/gap/records'))
+    await other.getByText('1 partition could not be read').waitFor()
+    await other.getByRole('button', { name: 'Older', exact: true }).click()
+    await other.locator('.pager', { hasText: /^10 records/ }).waitFor()
     await cluster.startNode(3)
+    await other.getByText('out of reach').waitFor()
+    await other.close()
     await cluster.produce('single', [{ partition: missing, value: 'led again' }])
     await click('Continue')
     await shows('.pager', /^Done3 matches/)
@@ -260,8 +312,8 @@ export async function run() {
     await cluster.start()
     await Promise.all([
       cluster.run(['topic', 'create', 'burst', 'reborn', 'long', 'same', 'late', 'held', '-p', '1', '-c', 'retention.ms=-1']),
-      create('wide', 6), create('large', 3), create('single', 3, '-r', '1'),
+      create('wide', 6), create('vast', 2), create('large', 3), create('single', 3, '-r', '1'), create('gap', 2, '-r', '1'),
     ])
   })
-  for (const part of [tail, pages, searches, failover]) await part()
+  for (const part of [tail, pages, searches, longSearches, failover]) await part()
 }

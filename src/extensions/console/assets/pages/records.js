@@ -19,6 +19,8 @@ const TAIL_PAUSE_MS = 1000
 const CHECK_PAUSE_MS = 3000
 /** The server's limit. */
 const PARTITIONS_TOGETHER_MAX = 128
+/** An offset that the server takes as the end of any partition. */
+const BEYOND_END = Number.MAX_SAFE_INTEGER
 /** Takes the cursor of Older or Newer out of the address. */
 const NO_CURSOR = { before: null, after: null }
 
@@ -220,7 +222,7 @@ class Browser {
     // New rows would push an open record away.
     const isFollowing = this.isLive && this.table.expanded.size === 0
     // A request from beyond the end reads no records, and still says how the topic stands.
-    const query = isReadAgain ? this.position : isFollowing ? { since: shown.after, limit: TAIL_RECORDS_MAX } : { offset: Number.MAX_SAFE_INTEGER }
+    const query = isReadAgain ? this.position : isFollowing ? { since: shown.after, limit: TAIL_RECORDS_MAX } : { offset: BEYOND_END }
     const page = await this.fetch(query)
     const { cursorBeforeNewer } = this
     this.cursorBeforeNewer = null
@@ -312,12 +314,14 @@ class Browser {
   show() {
     if (!this.page) return
     this.showNotices(this.page)
-    const { before, after, has_older: hasOlder } = this.page
+    const { before, after, failed, has_older: hasOlder } = this.page
     const isNewestFirst = !this.parameter('from')
     const records = isNewestFirst ? [...this.page.records].reverse() : this.page.records
     const ends = offsetsOf(after)
     const hasNewer = this.latest?.partitions.some((one) => one.end_offset > (ends.get(one.partition) ?? one.start_offset))
-    const older = () => this.view.set({ before, after: null })
+    // A partition that could not be read yet has no place in the cursor, and would pass for one that was added later.
+    const unread = new Map(isNewestFirst ? failed.map(({ partition }) => [partition, BEYOND_END]) : [])
+    const older = () => this.view.set({ before: cursorOf(new Map([...unread, ...offsetsOf(before)])), after: null })
     const newer = () => {
       this.cursorBeforeNewer = { before: this.parameter('before'), after: this.parameter('after') }
       // An empty page has the same cursor at both ends, so the address may not change.

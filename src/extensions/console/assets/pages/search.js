@@ -23,7 +23,7 @@ const CRITERIA = ['text', 'key', 'header', 'filter']
 /** @type {Record<string, string>} */
 const STATES = {
   running: 'Searching', complete: 'Done', incomplete: 'Incomplete', cancelled: 'Cancelled', failed: 'Failed',
-  limit: 'Paused at the limit of matches', time_limit: 'Paused at the time limit',
+  limit: 'Paused at the limit of matches', time_limit: 'Paused at the time limit', past_range: 'Paused',
 }
 
 /**
@@ -98,13 +98,18 @@ class Search {
     const onsubmit = (event) => {
       event.preventDefault()
       const [from, until] = bounds.map(range.value === 'time' ? timeOf : numberOf)
+      if (from !== null && until !== null && until < from) {
+        bounds[1].setCustomValidity('The range must not end before it starts.')
+        bounds[1].reportValidity()
+        return
+      }
       this.isDue = true
       view.set({
         text: text.value, key: key.value, header: header.value, filter: filter.value.trim(), key_format: formats[0].value, value_format: formats[1].value,
         partition: partition.value, range: range.value, from, until, uncommitted: uncommitted.input.checked,
       })
     }
-    this.form = h('form', { class: 'criteria', onsubmit },
+    this.form = h('form', { class: 'criteria', onsubmit, oninput: () => bounds[1].setCustomValidity('') },
       h('div', { class: 'side' }, labelled('Text', text), labelled('Key', key), labelled('Header', header)),
       labelled('jq filter', filter, 'Sees .key, .value, .headers, .partition, .offset and .timestamp, with JSON parsed. A record must match every field that you fill in.'),
       h('div', { class: 'side range' }, labelled('Keys as', formats[0]), labelled('Values as', formats[1]),
@@ -233,11 +238,12 @@ class Search {
       this.show()
     } }, 'Continue')
     const summary = `${count(matches)} ${matches === 1 ? 'match' : 'matches'} in ${count(searched)} of ${counted(total, 'offset')}`
+    const title = isOver && !error ? 'complete' : state === 'complete' ? 'incomplete' : state === 'time_limit' && progress?.past_range ? 'past_range' : state
     // Partitions are read in turns, so their matches arrive out of order.
     const shown = state === 'running' ? records : [...records].sort((a, b) => a.timestamp - b.timestamp)
     update(this.list,
       h('div', { class: 'pager' },
-        h('span', { class: 'progress' }, h('strong', {}, STATES[isOver && !error ? 'complete' : state === 'complete' ? 'incomplete' : state]), meter(total > 0 ? searched / total : Number(isOver)),
+        h('span', { class: 'progress' }, h('strong', {}, STATES[title]), meter(total > 0 ? searched / total : Number(isOver)),
           h('span', {}, summary, earlier.dropped > 0 && `; the last ${count(records.length)} are shown`,
             this.holds.length > 0 && '; the records that an open transaction holds back were not searched',
             !isOver && progress?.past_range && '; past the range, where only records with timestamps out of order can match')),
