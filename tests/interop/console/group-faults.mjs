@@ -56,6 +56,20 @@ async function resetWithoutCommits() {
   await look('reset-uncommitted')
 }
 
+async function doubleClickOnPreview() {
+  const resets = []
+  page.on('request', (request) => request.url().endsWith('/actions/reset-offsets') && resets.push(request))
+  await openReset('billing', 'The earliest offset')
+  await press('Preview')
+  // The second click comes when the preview is there, and its button is ready.
+  await dialog().getByRole('button', { name: 'Reset offsets', exact: true }).click({ trial: true })
+  await page.mouse.down({ clickCount: 2 })
+  await page.mouse.up({ clickCount: 2 })
+  await press('Back')
+  await dialog().getByLabel('Move to', { exact: true }).waitFor()
+  assert.deepEqual(resets, [])
+}
+
 async function outdatedPreview() {
   await purlin('group seek billing --to 100 -t orders:1')
   await openReset('billing', 'Skip records')
@@ -147,6 +161,7 @@ export async function run() {
   await step('a partition without a commit counts', uncommittedPartition)
   await step('records from before the assignment make the lag unknown, without an alarm', olderRecords)
   await step('a reset counts partitions without a commit', resetWithoutCommits)
+  await step('a double click on Preview resets nothing', doubleClickOnPreview)
   await step('an outdated preview is renewed', outdatedPreview)
   await step('a time names its zone, and a future one warns', resetToATime)
   await step("a group's age shows on a phone", ageOnAPhone)
