@@ -10,6 +10,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use purlin_base::env::shutdown::Shutdown;
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
+use purlin_base::metrics;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,9 +65,14 @@ impl Worker {
         let (sender, jobs) = mpsc::channel(REQUESTS_MAX);
         let host = Arc::clone(&self.host);
         let shutdown = self.shutdown.clone();
+        // The node's metrics count the console's denials too.
+        let recorder = metrics::current();
         spawn::runtime_thread(
             "purlin-console",
-            Box::new(move || serve(host, jobs, shutdown).boxed_local()),
+            Box::new(move || {
+                metrics::install(recorder);
+                serve(host, jobs, shutdown).boxed_local()
+            }),
         );
         sender
     }

@@ -142,18 +142,36 @@ async function confirmations() {
   })
 }
 
-/** Stores a Deny of Read on a topic as Kafka's tools do, with CreateAcls, which checks neither name. */
-async function storeDeny(principal, topic) {
-  const text = (value) => Buffer.concat([Buffer.from([0, value.length]), Buffer.from(value)])
-  const header = Buffer.concat([Buffer.from([0, 30, 0, 1, 0, 0, 0, 1]), text('test')])
-  const request = Buffer.concat([header, Buffer.from([0, 0, 0, 1, 2]), text(topic), Buffer.from([3]), text(principal), text('*'), Buffer.from([3, 2])])
+const kafkaString = (value) => [0, value.length, ...Buffer.from(value)]
+const ONE = [0, 0, 0, 1]
+
+/** Sends a request that has one entry as Kafka's tools do, and expects it to succeed. */
+async function sendToKafka(key, version, entry) {
+  const request = [0, key, 0, version, ...ONE, ...kafkaString('test'), ...ONE, ...entry]
   const [host, port] = cluster.nodes[0].kafka.split(':')
   const socket = connect(Number(port), host)
-  socket.write(Buffer.concat([Buffer.from([0, 0, 0, request.length]), request]))
+  socket.write(Buffer.from([0, 0, 0, request.length, ...request]))
   const [response] = await once(socket, 'data')
   socket.destroy()
-  assert.equal(response.readInt16BE(16), 0, 'the error code of CreateAcls')
+  assert.equal(response.readInt16BE(16), 0, `the error code of API ${key}`)
 }
+
+/** Stores a Deny of Read on a topic with CreateAcls, which checks neither name. */
+const storeDeny = (principal, topic) => sendToKafka(30, 1, [2, ...kafkaString(topic), 3, ...kafkaString(principal), ...kafkaString('*'), 3, 2])
+
+/** Stores a user's quota with AlterClientQuotas, which does not check the name. */
+function storeQuota(user) {
+  const rate = Buffer.alloc(8)
+  rate.writeDoubleBE(1000)
+  return sendToKafka(49, 0, [...ONE, ...kafkaString('user'), ...kafkaString(user), ...ONE, ...kafkaString('producer_byte_rate'), ...rate, 0, 0])
+}
+
+/** Sends a request to the console's API with the browser's login, as a POST if it has a body. */
+const api = (path, body) => page.evaluate(async ([path, body]) => {
+  const post = body ? { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) } : {}
+  const response = await fetch(path, post)
+  return { status: response.status, text: await response.text() }
+}, [path, body])
 
 async function fillAcl(user, topic, permission) {
   await field('User').fill(user)
@@ -250,6 +268,14 @@ async function configs() {
     assert.equal((await config('log.roll.hours', 2)).value, '1687 d', 'a value on which the nodes agree has no note')
   })
 
+  await step('the configs that are set include no default that another value overrides', async () => {
+    await visit('configs?node=2&changed=true&search=log.retention')
+    await showsRow('log.retention.hours')
+    assert.equal(await main.locator('tbody tr').count(), 1)
+    const listed = lines(await runShownCommand(`${await command()} -o jsonl`))
+    assert.deepEqual(listed.map((one) => one.key).filter((key) => key.startsWith('log.retention')), ['log.retention.hours'])
+  })
+
   await step('the sources and derived defaults are those of config show', async () => {
     const shown = new Map(lines(await runShownCommand(`PURLIN_LOG_SEGMENT_BYTES=5000000 purlin config show --all -o jsonl ${FIRST_NODE}`)).map((one) => [one.key, one]))
     const given = ['log.cleaner.backoff.ms', 'log.segment.bytes', 'num.partitions']
@@ -297,6 +323,20 @@ async function configs() {
     assert.deepEqual(await rows('quota list --client-id flood'), [])
   })
 
+  await step('a quota for a mistyped user is refused, but can be removed once it is stored', async () => {
+    const set = (user) => api('/api/v1/actions/set-quota', { entity: { user }, quota: 'producer_byte_rate', value: '1G' })
+    assert.match((await set('User:bea')).text, /without User:/)
+    for (const line of ['set --user User:bea producer_byte_rate=1G', 'remove --user User:bea']) await assert.rejects(purlin(`quota ${line}`), /without User:/)
+    assert.equal((await set('ANONYMOUS')).status, 200)
+    await purlin('quota remove --user ANONYMOUS')
+    await storeQuota('User:bea')
+    await visit('quotas')
+    await inRow('User:bea', 'Remove')
+    await runShownCommand(dialogCommand())
+    await page.keyboard.press('Escape')
+    assert.doesNotMatch(await purlin('quota list'), /bea/)
+  })
+
   await step('Configs has every setting of topic describe --all', async () => {
     await visit('topics/kept/configs')
     await showsRow('retention.ms')
@@ -307,6 +347,21 @@ async function configs() {
     await field('purlin.deletion.protection').fill('true')
     await finish('Save', 'Changed purlin.deletion.protection')
     await assert.rejects(purlin('topic delete kept'), /protect/)
+  })
+
+  await step("a topic's configs name the nodes' defaults only to a user who may describe those", async () => {
+    await purlin('topic create plain')
+    await visit('topics/plain/configs')
+    await showsRow('retention.ms', '172800000 on node 2')
+    await purlin('acl add --user ANONYMOUS --operation describe --cluster')
+    // The node that answers may not have the ACL yet.
+    for (let tries = 0; ; tries++) {
+      const { status, text } = await api('/api/v1/topics/plain/configs')
+      assert.equal(status, 200)
+      if (!text.includes('172800000')) break
+      assert.ok(tries < 30, 'the note is still there')
+      await page.waitForTimeout(100)
+    }
   })
 }
 
@@ -369,6 +424,16 @@ async function fewRights() {
     await page.waitForTimeout(1000)
     await loadAll()
     assert.deepEqual((await denials('second-mark')).slice(first.length), [])
+
+    const counted = async () => Number(/^purlin_authorization_denials_total(?=.*"Topic")(?=.*"Read").* (\S+)$/m.exec((await api('/metrics')).text)[1])
+    const before = await counted()
+    assert.equal((await api('/api/v1/topics/orders/records')).status, 403)
+    assert.ok(await counted() > before, 'a repeat is still counted')
+
+    await asAdmin('acl add --user viewer --operation read --group readers')
+    const reset = () => api('/api/v1/actions/reset-offsets', { group: 'readers', offsets: [{ topic: 'orders', partition: 0, offset: 0 }] })
+    for (const { text } of [await reset(), await reset()]) assert.match(text, /needs Read on topic 'orders'/)
+    assert.equal((await denials('third-mark')).length - first.length, 2, 'each attempt at a change is audited')
   })
 }
 
@@ -413,7 +478,7 @@ async function logins() {
   })
 }
 
-const OPEN_NODE = ['purlin.console.actions.enable=true', 'authorizer.class.name=standard', 'super.users=User:ANONYMOUS', 'broker.session.timeout.ms=8000']
+const OPEN_NODE = ['purlin.console.actions.enable=true', 'authorizer.class.name=standard', 'allow.everyone.if.no.acl.found=true', 'broker.session.timeout.ms=8000']
 const FIRST_NODE = '--config node.toml --set log.cleaner.backoff.ms=90000'
 
 export async function run() {
