@@ -70,7 +70,7 @@ async function top() {
     assert.match((await page.waitForRequest(/api\/v1\/(top|info)/)).url(), /\/info$/)
     assert.deepEqual(await rowTexts(), paused)
     await Promise.all([page.waitForResponse(/api\/v1\/top/), click('Live')])
-    for (const bad of ['top?last=16m', 'top?view=clients&topic=a', 'slow?last=0', 'events?kind=nonsense', 'events?topic=a&node=1']) {
+    for (const bad of ['top?last=16m', 'top?view=clients&topic=a', 'slow?last=0', 'slow?stage=nonsense', 'events?kind=nonsense', 'events?topic=a&node=1']) {
       assert.equal((await api(bad)).error.code, 'bad_request', bad)
     }
   })
@@ -103,7 +103,7 @@ async function clients() {
 async function slow() {
   await step('Slow requests: the stages, and the follower that was frozen', async () => {
     await open('slow?topic=absent')
-    await shows('.empty', 'No slow requests')
+    await shows('.empty', /No slow request matches.*whole name/)
     cluster.freeze(3)
     await sleep(FREEZE_MS)
     cluster.thaw(3)
@@ -114,6 +114,13 @@ async function slow() {
     const widths = await row.locator('.bar i').evaluateAll((parts) => parts.map((part) => [part.className, part.clientWidth]))
     assert.equal(widths.sort((a, b) => b[1] - a[1])[0][0], 'stage-followers')
     await lookEverywhere('slow', 'td .bar', 'td.cause')
+    assert.match(await runShownCommand(), /the follower on node 3/)
+
+    await main.getByLabel('Stage').selectOption('throttle')
+    await shows('.empty', 'No slow request matches')
+    await main.getByLabel('Stage').selectOption('followers')
+    await showsRow('The follower on node 3', 'Produce')
+    assert.match(await command(), /--stage followers/)
     assert.match(await runShownCommand(), /the follower on node 3/)
   })
 }
@@ -145,8 +152,13 @@ async function events() {
     const tips = chart.locator('.tip:visible')
     await chart.locator('.mark button').last().waitFor()
     assert.equal(await tips.count(), 0)
-    await chart.locator('.mark button').last().hover()
+    // The marks move with each refresh, so the pointer can miss one.
+    while (await tips.count() === 0) await chart.locator('.mark button').last().hover()
     assert.match(await tips.innerText(), /\d\d:\d\d:\d\d.*\w+: /)
+    const hovered = () => chart.locator('.mark:hover button').getAttribute('style')
+    const position = await hovered()
+    for (let refresh = 0; refresh < 3; refresh++) await page.waitForResponse(/api\/v1\/traffic/)
+    assert.equal(await hovered(), position, 'the mark stays under the pointer')
     await look('chart-marks')
     await page.mouse.move(0, 0)
     assert.equal(await tips.count(), 0)

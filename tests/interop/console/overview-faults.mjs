@@ -2,8 +2,9 @@
 /* global document */
 
 import assert from 'node:assert/strict'
-import { readdirSync } from 'node:fs'
-import { click, cluster, look, lookNarrow, main, open, page, runShownCommand, shows, showsRow, step } from './browser.mjs'
+import { readFileSync, readdirSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { browser, click, cluster, look, lookNarrow, main, open, page, runShownCommand, shows, showsRow, step } from './browser.mjs'
 
 /** The page needs 5 s at most. The rest is for a busy machine. */
 const NOTICED_MS_MAX = 12000
@@ -90,12 +91,25 @@ async function oneNodeDown() {
     await cluster.kill(3)
     await showsRow('Node 3', 'Down')
     assert.ok(await inkOfNode3() >= 20, 'the line is on the open page')
-    await shows('.legend', 'Node 3 (no response)')
+    await shows('.legend', /Node 3 \(no response; unknown after \d\d:\d\d:\d\d\)/)
     await page.reload()
     await showsRow('Node 3', 'Down')
     assert.ok(await inkOfNode3() >= 20, 'the line is there after a reload')
-    const [first, , third] = (await api('traffic')).nodes.map((node) => node.samples.at(-1)[0])
-    assert.ok(third < first, 'the line ends')
+    // The other lines go on with their next sample.
+    await page.waitForResponse(async (response) => {
+      if (!response.url().endsWith('/traffic') || !response.ok()) return false
+      const [first, , third] = (await response.json()).nodes.map((node) => node.samples.at(-1)[0])
+      return third < first
+    })
+    assert.equal(await main.getByText('The charts lack').count(), 0)
+  })
+
+  await step('a console that is opened after the failure says that the past is missing', async () => {
+    await open('', 2)
+    await shows('.notice', 'The charts lack the traffic of node 3, also from before the failure')
+    await look('overview-late')
+    await open('')
+    await showsRow('Node 3', 'Down')
   })
 
   await step("the overview's commands reach the cluster", async () => {
@@ -146,9 +160,15 @@ async function oneNodeDown() {
     await lookNarrow('manual')
   })
 
-  await step('the node returns', async () => {
+  await step('the node returns, and a console that never saw its past says from when its line is known', async () => {
+    // A gap of up to five samples is no gap.
+    await open('')
+    while ((await api('traffic')).nodes[0].samples.length < 8) await page.waitForResponse(/api\/v1\/nodes/)
     await cluster.startNode(3)
     await cluster.run(['cluster', 'health', '--until-healthy', '--interval', '0.2'])
+    await open('', 2)
+    await shows('.legend', /Node 3 \(unknown before \d\d:\d\d:\d\d\)/)
+    assert.equal(await main.getByText('The charts lack').count(), 0)
   })
 }
 
@@ -231,7 +251,39 @@ async function twoNodesDown() {
   })
 }
 
+/** Torture's report uses the console's styles. */
+async function tortureReport() {
+  await step("torture's report marks findings in red, and breaks no word at 390 px", async () => {
+    const fault = (begins) => ({ f: 'kill', process: 'nemesis', type: 'info', value: { begins, what: 'a leader: 2' } })
+    const operation = (f, asked, done) => [{ f, process: 1, type: 'invoke', value: [asked] }, { f, process: 1, type: 'ok', value: [done] }]
+    const send = (value) => operation('send', ['send', 1, value], ['send', 1, [value, value]])
+    // The poll lacks the second record.
+    const history = [...send(0), ...send(1), ...send(2), fault(true), fault(false), ...operation('poll', ['poll'], ['poll', { 1: [[0, 0], [2, 2]] }])]
+    writeFileSync(join(cluster.folder, 'history.jsonl'), history.map((entry, index) => `${JSON.stringify({ ...entry, index, time: index * 1e9 })}\n`).join(''))
+    await assert.rejects(cluster.run(['torture', 'check', 'history.jsonl', '--report', 'report.html']), { code: 1 })
+
+    const tab = await browser.newPage({ viewport: { width: 390, height: 844 } })
+    await tab.setContent(readFileSync(join(cluster.folder, 'report.html'), 'utf8'))
+    const [red, green, blue] = (await colourOf(tab.locator('.legend .lost'))).match(/\d+/g).map(Number)
+    assert.ok(red > 2 * Math.max(green, blue), 'a finding is red')
+    const broken = await tab.evaluate(() => {
+      for (const details of document.querySelectorAll('details')) details.open = true
+      const texts = [...document.querySelectorAll('td, td *')].flatMap((element) => [...element.childNodes].filter((node) => node.nodeName === '#text'))
+      return texts.flatMap((node) => [...node.data.matchAll(/[a-z]+/gi)].filter((word) => {
+        const range = document.createRange()
+        range.setStart(node, word.index)
+        range.setEnd(node, word.index + word[0].length)
+        return range.getClientRects().length > 1 || range.getBoundingClientRect().right > globalThis.innerWidth
+      }).map(([word]) => word))
+    })
+    assert.ok(await tab.locator('td').count() > 50)
+    assert.deepEqual(broken, [])
+    await tab.close()
+  })
+}
+
 export async function run() {
+  await tortureReport()
   await step('three nodes under a steady load', async () => {
     await cluster.start()
     await Promise.all(['orders -p 18 -r 3', 'single -p 3 -r 1'].map((words) => cluster.run(['topic', 'create', ...words.split(' ')])))
