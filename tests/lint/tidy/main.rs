@@ -137,7 +137,7 @@ const PORTABLE: &[(&str, &str)] = &[
     ("rustix::fs", "access Access flock FlockOperation open Mode OFlags"),
     (
         "rustix::process",
-        "Pid Signal geteuid getpgid getpgrp getppid kill_process kill_process_group",
+        "Pid Signal geteuid getppid kill_process kill_process_group",
     ),
     ("libc", "EMFILE ENFILE"),
     ("OFlags", "CLOEXEC CREATE EXCL NONBLOCK RDWR WRONLY"),
