@@ -135,10 +135,7 @@ const PORTABLE: &[(&str, &str)] = &[
     ("rustix::io", "Errno"),
     ("rustix::event", "poll PollFd PollFlags Timespec"),
     ("rustix::fs", "access Access flock FlockOperation open Mode OFlags"),
-    (
-        "rustix::process",
-        "Pid Signal geteuid getppid kill_process kill_process_group",
-    ),
+    ("rustix::process", "Pid Signal geteuid getppid kill_process kill_process_group"),
     ("libc", "EMFILE ENFILE"),
     ("OFlags", "CLOEXEC CREATE EXCL NONBLOCK RDWR WRONLY"),
 ];

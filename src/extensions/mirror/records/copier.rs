@@ -87,7 +87,8 @@ impl Copier {
                 * (image.state().mirrors().all().count()
                     * self.brokers_with_fetcher.borrow().len())
                 .max(1);
-            let bytes = task.node.host.config.memory_budget().share(Pool::SOURCE_FETCHES) / fetchers;
+            let bytes =
+                task.node.host.config.memory_budget().share(Pool::SOURCE_FETCHES) / fetchers;
             fetch_bytes.set(bytes.min(rate_limit::rate(task) / 4).clamp(1, FETCH_BYTES_MAX));
             let progress = slots
                 .borrow()
