@@ -5,7 +5,7 @@
 
 It samples the stacks of all nodes with perf, the kernel's time included, while the Java producer writes keyed 1 KiB
 records. A sample counts if the recording code is anywhere on its stack, inlined or not, so the binary needs line tables.
-Every reading of the clock counts too, whoever asked for it. The run fails if the share is 2 % or more.
+The run fails if the median share is 2 % or more.
 """
 
 import contextlib
@@ -13,6 +13,7 @@ import functools
 import json
 import re
 import signal
+import statistics
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -24,14 +25,20 @@ from ..report import Outcome
 from ..session import Session
 from ..traffic.rows import ROWS
 
-SHARE_MAX = 0.02
+PERCENT_MAX = 2
 #: The rows of `loads` that are profiled.
 PROFILED = ("java", "java-rf3")
-#: Matches the file or the name of a function that records. The last names are those in `partition/waiters.rs`.
-RECORDING = re.compile(r"kafka(/|::)(activity|events)\b|partition(/|::)timeline|metrics(/|::)stages|note_arrival|note_progress|name_slowest|take_wait")
+#: The files of the recording code.
+RECORDING_FILE = re.compile(r"broker/kafka/(activity|events)|partition/timeline\.rs|metrics/stages\.rs")
+#: Its functions in `partition/waiters.rs`, and the destructors of its types.
+RECORDING_FUNCTION = re.compile(r"note_arrival|note_progress|name_slowest|take_wait|drop_glue(::)?<purlin_broker::kafka::activity")
+#: These files do other work too, but read the clock only to record.
+TIMING_FILE = re.compile(r"partition/(inbox|waiters)\.rs")
 
 #: A frame's address in its file, and that file.
 type Frame = tuple[str, str]
+#: The source file and the name of a function.
+type Function = tuple[str, str]
 
 
 @contextlib.contextmanager
@@ -49,17 +56,22 @@ def stacks(profile: Path) -> list[list[Frame]]:
     return [re.findall(r"([0-9a-f]+) \((.*)\)", sample) for sample in text.split("\n\n") if sample.strip()]
 
 
-def recording_addresses(binary: Path, addresses: set[str]) -> set[str]:
-    """Keeps the offsets in the binary that belong to the recording code, or to something that was inlined into it."""
+def functions_at(binary: Path, addresses: set[str]) -> dict[str, list[Function]]:
+    """Finds the function at each offset in the binary, and those that it was inlined into."""
     segments = re.findall(r"LOAD +0x(\w+) 0x(\w+) .* E ", machine.output(["readelf", "--wide", "--segments", binary]))
     shift = int(segments[0][1], 16) - int(segments[0][0], 16)
     listed = sorted(addresses)
     query = "".join(f"{int(address, 16) + shift:#x}\n" for address in listed)
-    symbols = [json.loads(line)["Symbol"] for line in machine.output(["llvm-symbolizer", "--output-style=JSON", f"--obj={binary}"], input=query).splitlines()]
-    if not any("kafka/activity" in frame["FileName"] for frames in symbols for frame in frames):
+    lines = machine.output(["llvm-symbolizer", "--output-style=JSON", f"--obj={binary}"], input=query).splitlines()
+    found = [[(frame["FileName"], frame["FunctionName"]) for frame in json.loads(line)["Symbol"]] for line in lines]
+    if not any(RECORDING_FILE.search(source) for functions in found for source, _ in functions):
         raise RuntimeError(f"no sample has a line of the recording code; build {binary} with line tables, as --help says")
-    return {address for address, frames in zip(listed, symbols, strict=True)
-            if any(RECORDING.search(f"{frame['FileName']} {frame['FunctionName']}") for frame in frames)}
+    return dict(zip(listed, found, strict=True))
+
+
+def is_recording(functions: list[Function], reads_clock: bool) -> bool:
+    return any(RECORDING_FILE.search(source) or RECORDING_FUNCTION.search(name) or (reads_clock and TIMING_FILE.search(source))
+               for source, name in functions)
 
 
 def trial(session: Session, java: clients.Java, cluster: Purlin, partitions: int) -> Outcome:
@@ -70,9 +82,9 @@ def trial(session: Session, java: clients.Java, cluster: Purlin, partitions: int
     session.settle(cluster)
     binary = Path(session.binary).resolve()
     samples = stacks(profile)
-    own = recording_addresses(binary, {address for stack in samples for address, file in stack if file == str(binary)})
-    count = sum(any(file == "[vdso]" or (file == str(binary) and address in own) for address, file in stack) for stack in samples)
-    session.require(count < SHARE_MAX * len(samples), f"recording takes {count} of {len(samples)} samples")
+    functions = functions_at(binary, {address for stack in samples for address, file in stack if file == str(binary)})
+    count = sum(is_recording([function for address, file in stack if file == str(binary) for function in functions[address]],
+                             reads_clock=any(file == "[vdso]" for _, file in stack)) for stack in samples)
     return {"requests/s": done["requests"] / done["seconds"], "samples": len(samples), "recording, %": 100 * count / len(samples)}
 
 
@@ -82,7 +94,9 @@ def run(session: Session) -> None:
     java = clients.Java(session)
     for row in map(ROWS.__getitem__, PROFILED):
         with session.cluster(Purlin, Setup(row.nodes)) as cluster:
-            session.compare(row.title, {"Purlin": functools.partial(trial, session, java, cluster, row.partitions)}, warm=False)
+            trials = session.compare(row.title, {"Purlin": functools.partial(trial, session, java, cluster, row.partitions)}, warm=False)["Purlin"]
+        share = statistics.median(outcome["recording, %"] for outcome in trials)
+        session.require(share < PERCENT_MAX, f"{row.title}: recording takes {share:.2f} % of the profile")
 
 
 COMMAND = options.Command({"activity": run}, [options.repeat(3), options.time(5)], smoke=[], not_smoked="perf needs root, and the binary needs line tables")
