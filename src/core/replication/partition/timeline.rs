@@ -37,7 +37,8 @@ pub struct CommitWait {
 pub struct ReplicaTime {
     /// `None` for the leader.
     pub follower: Option<NodeId>,
-    /// The time from [`CommitWait::began`], or `None` if the wait ended first.
+    /// The time from [`CommitWait::began`], or `None` if the wait ended first. It is also `None`
+    /// for a leader without followers, which takes the whole wait.
     pub after: Option<Duration>,
 }
 

@@ -218,7 +218,10 @@ impl Waiters {
     /// replica's state machine, before the commits of that transition are reported. Returns the
     /// time, if it had to read the clock.
     pub(super) fn note_progress(&mut self, replica: &State) -> Option<Instant> {
-        if self.0.is_empty() {
+        // Without followers, the leader has a write when its wait ends.
+        let has_followers =
+            replica.leader().is_some_and(|leader| leader.followers().next().is_some());
+        if self.0.is_empty() || !has_followers {
             return None;
         }
         let mut now = None;
@@ -237,6 +240,10 @@ impl Waiters {
         reached: Offset,
         mut at: impl FnMut() -> Instant,
     ) {
+        // Most transitions are appends, which leave a replica behind every waiting write.
+        if self.0.front().is_none_or(|first| first.needed > reached) {
+            return;
+        }
         let count = self.0.partition_point(|entry| entry.needed <= reached);
         // A replica gets writes in order, so the search ends at the first that it had already.
         for Waiting { waiter, timeline, .. } in self.0.range_mut(..count).rev() {

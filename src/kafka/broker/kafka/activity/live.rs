@@ -33,6 +33,23 @@ struct Shard {
     bytes: usize,
 }
 
+impl Shard {
+    fn add(&mut self, key: Key<TopicId>, counts: Counts, bytes_max: usize) {
+        if let Some(sum) = self.rows.get_mut(&key) {
+            *sum += counts;
+            return;
+        }
+        self.bytes += key.bytes();
+        self.rows.insert(key, counts);
+        if self.bytes > bytes_max {
+            // The small rows make room, so that a hot partition that comes late still gets a row.
+            let kept = key::keep_largest(std::mem::take(&mut self.rows), bytes_max / 2);
+            self.bytes = kept.iter().map(|(key, _)| key.bytes()).sum();
+            self.rows.extend(kept);
+        }
+    }
+}
+
 impl Live {
     pub(super) fn new(bytes_max: usize) -> Self {
         let count = std::thread::available_parallelism().map_or(1, usize::from).min(SHARDS_MAX);
@@ -47,19 +64,14 @@ impl Live {
     }
 
     pub(super) fn add(&self, key: Key<TopicId>, counts: Counts) {
+        self.add_all([(key, counts)]);
+    }
+
+    pub(super) fn add_all(&self, rows: impl IntoIterator<Item = (Key<TopicId>, Counts)>) {
         let number = THREAD_NUMBER.with(|number| *number);
         let mut shard = self.shards[number % self.shards.len()].lock();
-        if let Some(sum) = shard.rows.get_mut(&key) {
-            *sum += counts;
-            return;
-        }
-        shard.bytes += key.bytes();
-        shard.rows.insert(key, counts);
-        if shard.bytes > self.shard_bytes_max {
-            // The small rows make room, so that a hot partition that comes late still gets a row.
-            let kept = key::keep_largest(std::mem::take(&mut shard.rows), self.shard_bytes_max / 2);
-            shard.bytes = kept.iter().map(|(key, _)| key.bytes()).sum();
-            shard.rows.extend(kept);
+        for (key, counts) in rows {
+            shard.add(key, counts, self.shard_bytes_max);
         }
     }
 

@@ -17,6 +17,7 @@ use purlin_base::protocol::{ApiKey, ErrorCode};
 use purlin_base::types::{PartitionId, PartitionIndex, TopicId};
 use purlin_metadata::limits::GROUP_NAME_BYTES_MAX;
 use purlin_replication::partition::{CommitWait, CommitWatch, watch_commits};
+use smallvec::SmallVec;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -169,6 +170,7 @@ impl Trace {
             request: self.0.as_deref(),
             id,
             throttled_us_per_byte: throttle.as_secs_f64() * 1e6 / request_bytes.max(1) as f64,
+            pending: SmallVec::new(),
             sum: Counts::default(),
             largest: None,
         }
@@ -215,11 +217,16 @@ impl Drop for Pause<'_> {
     }
 }
 
+/// How many partitions of a request are counted together, under one lock.
+const PENDING_MAX: usize = 8;
+
 /// One request's traffic in one topic. The topic's total is counted when this is dropped.
 pub(crate) struct TopicTraffic<'a> {
     request: Option<&'a Request>,
     id: TopicId,
     throttled_us_per_byte: f64,
+    /// The partitions that are not in the node's counts yet.
+    pending: SmallVec<(PartitionIndex, Counts), PENDING_MAX>,
     sum: Counts,
     largest: Option<(PartitionIndex, u64)>,
 }
@@ -231,11 +238,19 @@ impl TopicTraffic<'_> {
         let bytes = counts.bytes();
         let throttled_us = (bytes as f64 * self.throttled_us_per_byte) as u64;
         let counts = Counts { requests: 1, throttled_us, ..counts };
-        request.meter.activity().live.add(Key::Partition(self.id, index), counts);
+        if self.pending.len() == PENDING_MAX {
+            request.meter.activity().live.add_all(self.pending_rows());
+            self.pending.clear();
+        }
+        self.pending.push((index, counts));
         self.sum += counts;
         if self.largest.is_none_or(|(_, most)| bytes > most) {
             self.largest = Some((index, bytes));
         }
+    }
+
+    fn pending_rows(&self) -> impl Iterator<Item = (Key<TopicId>, Counts)> {
+        self.pending.iter().map(|&(index, counts)| (Key::Partition(self.id, index), counts))
     }
 }
 
@@ -244,7 +259,7 @@ impl Drop for TopicTraffic<'_> {
         let Some((request, (index, bytes))) = self.request.zip(self.largest) else { return };
         let live = &request.meter.activity().live;
         let counts = Counts { requests: 1, ..self.sum };
-        live.add(Key::Topic(self.id), counts);
+        live.add_all(self.pending_rows().chain([(Key::Topic(self.id), counts)]));
         if let Some(attachment) =
             request.attachment.as_ref().filter(|_| request.api == ApiKey::Fetch)
         {
