@@ -6,10 +6,11 @@ use crate::common::cluster::Cluster;
 use crate::common::direct::Direct;
 use crate::common::node::spawn;
 use crate::common::wait::Wait;
-use crate::common::{Node, purlin, scratch, send_signal};
+use crate::common::{Node, msg, purlin, scratch, send_signal};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::elect_leaders::ElectLeadersRequest;
 use purlin_base::protocol::records::BatchIter;
+use purlin_base::types::{LeaderEpoch, Offset};
 use rustix::process::Signal;
 use std::io::Write as _;
 use std::ops::Range;
@@ -282,6 +283,42 @@ fn a_group_whose_committed_offset_was_truncated_reads_the_records_that_replace_l
     cluster.wait_until_at(&others, "an election", LIMIT, |view| view[&key].leader == Some(first));
     write_to(&others, 0, 100..130);
     assert_eq!(consume(&others), record_lines(100..130));
+}
+
+#[test]
+#[ignore = "tests/tier long"]
+fn an_offset_committed_with_epoch_0_repeats_nothing_after_a_clean_election() {
+    let mut cluster = Cluster::start(3);
+    cluster.create_topic("t", 1, 3, &[]);
+    let first = cluster.view().expect("a view")[&("t".to_owned(), 0)].leader.expect("a leader");
+    let consume = |bootstrap: &str| {
+        let words = ["consume", "t", "-g", "g", "--from-beginning", "-e", "-q", "-b", bootstrap];
+        let output = purlin().args(words).output().expect("the binary runs");
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).expect("text")
+    };
+    write_to(&cluster.bootstrap(), 0, 0..10);
+    assert_eq!(consume(&cluster.bootstrap()), record_lines(0..10));
+
+    // Epoch 0 ends at offset 10.
+    assert!(cluster.node(first).terminate().success());
+    let others = cluster.bootstrap_without(&[first]);
+    write_to(&others, 0, 10..20);
+
+    // A client that always sends epoch 0 commits an offset of the next epoch.
+    let partitions = vec![msg!(offset_commit::OffsetCommitPartition {
+        committed_offset: Offset(15),
+        committed_leader_epoch: LeaderEpoch::ZERO
+    })];
+    let topics = vec![msg!(offset_commit::OffsetCommitTopic { name: "t".into(), partitions })];
+    let request = msg!(offset_commit::OffsetCommitRequest { group_id: "g".into(), topics });
+    Wait::up_to(LIMIT).eventually("a coordinator that accepts the commit", || {
+        (1..=3).filter(|id| *id != first).find(|id| {
+            let response = cluster.node(*id).direct().call(&request, 8).expect("a response");
+            response.topics[0].partitions[0].error_code.is_ok()
+        })
+    });
+    assert_eq!(consume(&others), record_lines(15..20));
 }
 
 #[test]
