@@ -46,7 +46,8 @@ impl TopicIdPartition {
 pub struct Committed {
     /// The next offset to be read.
     pub offset: Offset,
-    /// The leader epoch of the record before that offset, or [`LeaderEpoch::NONE`].
+    /// The leader epoch of the record before that offset, or [`LeaderEpoch::NONE`]. Epoch 0 proves
+    /// nothing, because some clients commit it with every offset.
     pub leader_epoch: LeaderEpoch,
     /// The metadata string that was committed with it.
     pub metadata: Option<String>,

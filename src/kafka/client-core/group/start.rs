@@ -17,7 +17,8 @@ use std::sync::Arc;
 pub(super) struct StartOffset {
     pub(super) topic_partition: TopicIdPartition,
     pub(super) offset: Offset,
-    /// The epoch that was committed with `offset`, or else that of the leader that reported it.
+    /// The epoch that was committed with `offset` (see [`trusted_epoch`]), or else that of the
+    /// leader that reported it.
     pub(super) epoch: LeaderEpoch,
     /// Whether `offset` is the group's committed offset, rather than one from the reset policy.
     pub(super) committed: bool,
@@ -57,6 +58,14 @@ fn effective_reset(
     }
 }
 
+/// The epoch against which a committed offset is validated. Epoch 0 counts as unknown, because some
+/// clients commit it with every offset. An offset beyond the end of epoch 0 would then look like a
+/// truncation, and every record since that end would be read again. The price is that a real
+/// truncation below an offset of epoch 0 goes unnoticed once the log has grown past that offset.
+fn trusted_epoch(committed: LeaderEpoch) -> LeaderEpoch {
+    if committed == LeaderEpoch::ZERO { LeaderEpoch::NONE } else { committed }
+}
+
 /// Finds out where to begin in partitions: where the group has committed, or else as `policy` says.
 /// Leaves out topics that are not in the metadata yet.
 pub(super) async fn find(
@@ -80,7 +89,7 @@ pub(super) async fn find(
                 starts.push(StartOffset {
                     topic_partition,
                     offset: committed.offset,
-                    epoch: committed.leader_epoch,
+                    epoch: trusted_epoch(committed.leader_epoch),
                     committed: true,
                 });
             }
