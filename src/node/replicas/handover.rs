@@ -125,7 +125,7 @@ pub(crate) async fn leave(
             backlogs: &backlogs.poll(),
             has_quorum: !quorum.is_without_quorum() && status.exit_reason.is_none(),
             may_stop: status.may_stop,
-            has_saved: *upload.borrow() == Upload::Finished,
+            is_last_upload_done: *upload.borrow() == Upload::Finished,
         };
         match sequence.next(began.elapsed().as_millis() as u64, &facts) {
             StopStep::Wait => {}
@@ -133,7 +133,7 @@ pub(crate) async fn leave(
                 warn_of_losses(&facts, began);
                 broker.metadata.handover().pass_on(transfers).await;
             }
-            StopStep::Save => allow_last_upload(upload),
+            StopStep::StartLastUpload => allow_last_upload(upload),
             StopStep::RequestStop => {
                 warn_of_losses(&facts, began);
                 broker.request_stop();

@@ -233,11 +233,11 @@ fn hand_over(world: &mut World, config: &Config, id: NodeId, stop: &mut Stop) {
         backlogs: backlog.as_slice(),
         has_quorum,
         may_stop: is_heard && !world.metadata.is_active(id),
-        has_saved: true,
+        is_last_upload_done: true,
     };
     let grant = Request::GrantStop(id, world.node(id).broker_epoch);
     match stop.sequence.next(u64::from(now_ms), &facts) {
-        StopStep::Wait | StopStep::Save => {
+        StopStep::Wait | StopStep::StartLastUpload => {
             let is_new = world.changes.iter().all(|change| change.request != grant);
             if is_heard && is_new && world.metadata.is_active(id) {
                 submit(world, grant);

@@ -16,7 +16,7 @@ const ISOLATED_MS: i64 = 2_000;
 pub struct Leave {
     stage: Stage,
     has_requested: bool,
-    has_saved: bool,
+    is_last_upload_done: bool,
     /// Whether the controller has said that the node may stop.
     pub is_granted: bool,
     back_after_ms: Option<i64>,
@@ -45,11 +45,11 @@ impl Sim {
         if node.up && node.leave.is_none() {
             let boot = node.boot;
             // Every other stop takes the steps of one with a last upload.
-            let has_saved = boot % 2 == 1;
+            let is_last_upload_done = boot % 2 == 1;
             node.leave = Some(Leave {
                 stage,
                 has_requested: false,
-                has_saved,
+                is_last_upload_done,
                 is_granted: false,
                 back_after_ms,
             });
@@ -83,7 +83,7 @@ impl Sim {
                 // The node waits for the response.
                 delay_ms += self.below(self.plan.delay_ms_max * 4);
             }
-            StopStep::Save => leave.has_saved = true,
+            StopStep::StartLastUpload => leave.is_last_upload_done = true,
             StopStep::RequestStop => leave.has_requested = true,
             StopStep::Collect(collection) => {
                 let due = DueTransfers { optional: Vec::new(), forced: collection.transfers };
@@ -110,7 +110,7 @@ impl Sim {
                     backlogs: &backlogs,
                     has_quorum: self.now_ms - node.responded_ms < ISOLATED_MS,
                     may_stop: leave.is_granted,
-                    has_saved: leave.has_saved,
+                    is_last_upload_done: leave.is_last_upload_done,
                 };
                 return sequence.next(self.now_ms.unsigned_abs(), &facts);
             }

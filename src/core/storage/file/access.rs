@@ -47,7 +47,7 @@ impl FileKind {
     }
 }
 
-/// Where the file of a kind and an offset lies: the offset in twenty digits, and the suffix.
+/// Returns a file's path in `dir`. Its name is `base`, padded to 20 digits, and the kind's suffix.
 pub(crate) fn path_of(dir: &Path, base: Offset, kind: FileKind) -> PathBuf {
     dir.join(format!("{:020}{}", base.0, kind.suffix()))
 }

@@ -16,15 +16,16 @@ use memchr::memmem::Finder;
 pub const DELETED: &str = "__deleted";
 
 /// The error for a wrapped value when `connect_json` is not set.
-const CHOOSE_WRAPPER: &str = "the value is in Kafka Connect's {\"schema\",\"payload\"} wrapper; to \
-    read its payload, add to [sink]: connect_json = true; to take the wrapper as the row, set that to false";
+const CONNECT_JSON_HINT: &str = "the value is in Kafka Connect's {\"schema\",\"payload\"} wrapper; \
+    to read its payload, add to [sink]: connect_json = true; to take the wrapper as the row, set that to false";
 
-/// The advice in an error about rows that have [`DELETED`].
-pub(crate) const PROPOSE_DELETES: &str = "rows have Debezium's member __deleted; to delete \
-    the rows for which it is true, add to [sink]: flattened_deletes = true";
+/// The text that suggests `flattened_deletes` in an error about rows that have [`DELETED`].
+pub(crate) const FLATTENED_DELETES_HINT: &str = "rows have Debezium's member __deleted; to \
+    delete the rows for which it is true, add to [sink]: flattened_deletes = true";
 
-/// What an append-only table does with a *stand-in*, the placeholder that an update event has
-/// instead of a large value that it left unchanged.
+/// What an append-only table does with Debezium's unavailable-value placeholder,
+/// `__debezium_unavailable_value`. An update event has it instead of a large value that the update
+/// left unchanged. Error messages and the manual call this placeholder a *stand-in*.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum UnchangedValues {
     /// The pipeline stops.
@@ -32,7 +33,7 @@ enum UnchangedValues {
     Stop,
     /// The event becomes a bad record.
     Reject,
-    /// The event is passed to the sink with the stand-in.
+    /// The event is passed to the sink with the placeholder in it.
     Write,
 }
 
@@ -43,7 +44,7 @@ pub struct Dialect {
     connect_json: Option<bool>,
     /// Whether a row whose member `__deleted` is true deletes the row with its key.
     flattened_deletes: Option<bool>,
-    /// What happens to an update that has a stand-in for an unchanged value.
+    /// What happens to an update that has the placeholder for an unchanged value.
     unchanged_values: UnchangedValues,
     /// Whether the user accepts that equal keys with different text, such as 1.0 and 1.00, may be
     /// applied out of order.
@@ -57,7 +58,7 @@ impl Dialect {
         let connect_json = settings.boolean("connect_json")?;
         let flattened_deletes = settings.boolean("flattened_deletes")?;
         if is_keyed {
-            // Stand-ins are let through, because a keyed sink takes the value from its stored row.
+            // The placeholder is let through, because a keyed sink keeps its stored value instead.
             let unchanged_values = UnchangedValues::Write;
             let choice =
                 settings.choice("respelled_keys", &[("stop", false), ("continue", true)])?;
@@ -133,13 +134,15 @@ impl DialectStep {
             let Some(value) = &record.value else { continue };
             let stop = |cause: &str| Err(Error::Fatal(format!("{}: {cause}", record.origin)));
             if connect_json.is_none() && wrapper::is_wrapped(value) {
-                return stop(CHOOSE_WRAPPER);
+                return stop(CONNECT_JSON_HINT);
             }
             if flattened_deletes.is_none()
                 && self.deleted.find(value).is_some()
                 && Object::parse(value).is_ok_and(|row| row.get(DELETED).is_some())
             {
-                return stop(&format!("{PROPOSE_DELETES}; to keep those rows, set that to false"));
+                return stop(&format!(
+                    "{FLATTENED_DELETES_HINT}; to keep those rows, set that to false"
+                ));
             }
             if unchanged_values != UnchangedValues::Write && self.stand_ins.is_in(record) {
                 let cause = "the update lacks a large value that it left unchanged";

@@ -16,7 +16,7 @@ mod truncations;
 mod wrapper;
 
 pub use dialect::{DELETED, Dialect};
-pub(super) use dialect::{DialectStep, PROPOSE_DELETES};
+pub(super) use dialect::{DialectStep, FLATTENED_DELETES_HINT};
 pub use object::{Object, Text, string};
 pub use scales::Scales;
 pub(super) use sequence::{Sequence, sequence_of};

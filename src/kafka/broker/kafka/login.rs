@@ -53,7 +53,7 @@ pub struct Sasl {
 
 /// The login state that the connections of all listeners share.
 #[derive(Debug)]
-pub(super) struct PortState {
+pub(super) struct SharedLoginState {
     /// Throttles failed logins, to slow down the guessing of passwords.
     pub(super) guesses: GuessLimiter,
     /// Keeps password hashing from taking every core.
@@ -66,7 +66,7 @@ pub(super) struct PortState {
     shutdown: Shutdown,
 }
 
-impl PortState {
+impl SharedLoginState {
     pub(super) fn new(options: ConnectionOptions, shutdown: Shutdown) -> Self {
         Self {
             guesses: GuessLimiter::new(LOGIN_REFUSALS_DELAYED_MAX),

@@ -155,7 +155,7 @@ async fn serve_unboxed(
     }
     let broker = Arc::new(Broker::new(context, hooks));
     let delegated = delegated_server::serve(&broker, options.clone(), shutdown.clone());
-    let port = Arc::new(login::PortState::new(options, shutdown.clone()));
+    let login_state = Arc::new(login::SharedLoginState::new(options, shutdown.clone()));
     let (sockets, listeners): (Vec<_>, Vec<_>) =
         listeners.into_iter().map(|(socket, listener)| (socket, Arc::new(listener))).unzip();
     let accepting = listener::accept_all(
@@ -165,7 +165,7 @@ async fn serve_unboxed(
         metrics,
         shutdown,
         |index, socket, peer| {
-            Arc::clone(&port).serve(
+            Arc::clone(&login_state).serve(
                 Arc::clone(&broker),
                 Arc::clone(&listeners[index]),
                 socket,
@@ -175,7 +175,7 @@ async fn serve_unboxed(
     );
     tokio::select! {
         biased;
-        () = port.deletions.follow(&broker.context.metadata) => {}
+        () = login_state.deletions.follow(&broker.context.metadata) => {}
         () = broker.hooks.activity.run(&broker.context.metadata) => {}
         _ = futures::future::join(delegated, accepting) => {}
     }

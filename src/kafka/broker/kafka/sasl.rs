@@ -7,7 +7,7 @@
 use super::connection::{NextFrame, Service};
 use super::context::Context;
 use super::dispatch::Requests;
-use super::login::{Listener, PortState, Sasl};
+use super::login::{Listener, Sasl, SharedLoginState};
 use super::metrics::Metrics;
 use super::outcome::{Outcome, ResponseFrame};
 use crate::limits::DRAIN_MS_MAX;
@@ -48,7 +48,7 @@ pub(super) struct LoginGate<'a> {
     /// The service that handles the requests which pass the gate.
     requests: Requests,
     /// The state that connections share, such as the throttle on password guesses.
-    port: &'a Arc<PortState>,
+    shared: &'a Arc<SharedLoginState>,
     context: &'a Context,
     listener: &'a Listener,
     peer: IpAddr,
@@ -180,14 +180,14 @@ fn respond<R: Request>(header: &RequestHeader, response: &R::Response) -> Outcom
 impl<'a> LoginGate<'a> {
     pub(super) fn new(
         requests: Requests,
-        port: &'a Arc<PortState>,
+        shared: &'a Arc<SharedLoginState>,
         context: &'a Context,
         listener: &'a Listener,
         peer: IpAddr,
         pending: Option<PendingLogin>,
     ) -> Self {
         let state = Mutex::new(State { pending, ..State::default() });
-        Self { requests, port, context, listener, peer, state }
+        Self { requests, shared, context, listener, peer, state }
     }
 
     /// The time for which a refusal is being delayed, if one is.
@@ -197,7 +197,7 @@ impl<'a> LoginGate<'a> {
 
     /// Resolves when the connection must close, because its user was deleted.
     pub(super) async fn revoked(&self) {
-        let mut deletions = self.port.deletions.subscribe();
+        let mut deletions = self.shared.deletions.subscribe();
         while deletions.changed().await.is_ok() && !self.is_user_deleted() {}
         let message = "the user was deleted";
         self.report_and_close("user_deleted", message);
@@ -397,7 +397,7 @@ impl<'a> LoginGate<'a> {
         exchange: Exchange,
         message: &[u8],
     ) -> Option<Step> {
-        let port = Arc::clone(self.port);
+        let shared = Arc::clone(self.shared);
         let peer = self.peer;
         let image = self.context.metadata.image();
         if matches!(exchange, Exchange::AwaitingFirstMessage(_)) {
@@ -426,8 +426,8 @@ impl<'a> LoginGate<'a> {
         // one. The permit is held until the outcome is counted. Without it, any number of parallel
         // guesses could pass the throttle before the first had failed.
         let permit = loop {
-            let permit = Arc::clone(&port.checks).acquire_owned().await.ok()?;
-            if throttled_user.as_ref().is_none_or(|user| port.guesses.admit(peer, user)) {
+            let permit = Arc::clone(&shared.checks).acquire_owned().await.ok()?;
+            if throttled_user.as_ref().is_none_or(|user| shared.guesses.admit(peer, user)) {
                 break permit;
             }
             drop(permit);
@@ -453,8 +453,8 @@ impl<'a> LoginGate<'a> {
             };
             let mut penalty = Duration::ZERO;
             match (&throttled_user, &step) {
-                (Some(user), Step::Accept(..)) => port.guesses.succeeded(peer, user),
-                (Some(user), _) => penalty = port.guesses.failed(peer, user),
+                (Some(user), Step::Accept(..)) => shared.guesses.succeeded(peer, user),
+                (Some(user), _) => penalty = shared.guesses.failed(peer, user),
                 (None, _) => {}
             }
             drop(permit);

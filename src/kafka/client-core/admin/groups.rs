@@ -179,7 +179,8 @@ impl Admin {
         self.commit_or_reset(group, offsets, false).await
     }
 
-    /// As [`Self::commit`], for an operator's reset, which is no sign of a running consumer.
+    /// Like [`Self::commit`], but marks the commit as a reset, so it does not count as consumer
+    /// activity.
     #[doc(hidden)]
     pub async fn reset_offsets(
         &self,

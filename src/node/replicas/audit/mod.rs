@@ -55,7 +55,7 @@ pub(crate) struct Auditor {
     pub(crate) sessions: Arc<Sessions>,
     pub(crate) counts: Counts,
     /// The audits that `cluster verify` has requested.
-    requests: requests::Requests,
+    requested_audits: requests::RunningAudits,
     /// What audits found wrong, with at most one entry for each partition of this node.
     issues: Mutex<BTreeMap<PartitionId, ReplicaIssue>>,
     /// The counter that numbers the audits which this node leads.
@@ -97,7 +97,7 @@ impl Auditor {
             reconciler,
             host,
             counts: Counts::default(),
-            requests: requests::Requests::default(),
+            requested_audits: requests::RunningAudits::default(),
             issues: Mutex::default(),
             next_audit_number: AtomicU64::new(0),
         }

@@ -23,7 +23,7 @@ const ABANDON_AFTER_MS: i64 = 10_000;
 
 /// The running audits, by partition and the command's token.
 #[derive(Debug, Default)]
-pub(super) struct Requests(Mutex<BTreeMap<JobKey, Job>>);
+pub(super) struct RunningAudits(Mutex<BTreeMap<JobKey, Job>>);
 
 /// A partition, and the random token that the command repeats in each poll.
 type JobKey = (PartitionId, u64);
@@ -78,13 +78,17 @@ impl Auditor {
             return Reply::Running { bytes: 0 };
         };
         let is_final = |reply: &Reply| !matches!(reply, Reply::Running { .. });
-        let ended = timeout(wait, reply.wait_for(is_final)).await.map(|ended| ended.is_ok());
-        if ended.is_ok() {
-            self.jobs().remove(&key);
-        }
-        match ended {
-            Ok(false) => Reply::Refused("the audit failed; see the node's log".to_owned()),
-            _ => reply.borrow().clone(),
+        let waited = timeout(wait, reply.wait_for(is_final)).await.map(|seen| seen.is_ok());
+        let Ok(has_final_reply) = waited else {
+            // The wait has timed out, so the command gets the progress and polls again.
+            return reply.borrow().clone();
+        };
+        self.jobs().remove(&key);
+        if has_final_reply {
+            reply.borrow().clone()
+        } else {
+            // The audit's task has ended without sending a result, as it does if it panics.
+            Reply::Refused("the audit failed; see the node's log".to_owned())
         }
     }
 
@@ -135,7 +139,7 @@ impl Auditor {
     /// Locks the jobs, and first drops those that nobody polls any more.
     fn jobs(&self) -> MutexGuard<'_, BTreeMap<JobKey, Job>> {
         let now_ms = self.reconciler.clock.monotonic_ms();
-        let mut jobs = self.requests.0.lock();
+        let mut jobs = self.requested_audits.0.lock();
         jobs.retain(|_, job| now_ms - job.polled_at_ms < ABANDON_AFTER_MS);
         jobs
     }

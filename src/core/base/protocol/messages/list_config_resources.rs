@@ -1,4 +1,4 @@
-//! ListConfigResources: what has configs. KIP-714 (client metrics), KIP-1142 (all kinds).
+//! ListConfigResources: lists the resources that can be configured (KIP-714, KIP-1142).
 
 use crate::protocol::schema::{request, schema};
 use crate::protocol::{ErrorCode, Str};
@@ -9,13 +9,13 @@ request!(
 );
 
 schema! {
-    /// Asks for what has configs.
+    /// Asks for the resources that can be configured. Version 0 lists only client metrics.
     struct ListConfigResourcesRequest {
         /// The kinds, by Kafka's numbers; empty for all.
         resource_types: Vec<i8>, 1..;
     }
 
-    /// What has configs.
+    /// The names and kinds of the resources that can be configured, without their configs.
     struct ListConfigResourcesResponse {
         /// How long a quota throttles the client, in milliseconds; 0 for no throttling.
         throttle_time_ms: i32, 0..;

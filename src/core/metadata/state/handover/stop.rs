@@ -1,12 +1,12 @@
 //! A node's controlled shutdown. It is pure, and takes time as an input.
 //!
 //! ```text
-//! Draining ─▶ (Moving ─▶ Saving) ─▶ RequestingStop ─▶ Leaving ─▶ collect
+//! Draining ─▶ (Moving ─▶ Uploading) ─▶ RequestingStop ─▶ Leaving ─▶ collect
 //! ```
 //!
 //! The node first *seals* the partitions that it leads (stops appending), and *drains* them (lets
 //! the followers catch up). A stop cannot be called off, so each partition waits for a follower
-//! until the deadline, and then goes to the follower with the longest log. *Saving* is the last
+//! until the deadline, and then goes to the follower with the longest log. *Uploading* is the last
 //! upload to the bucket (the object store). In the last step, the node *collects* (fetches) the
 //! newest records of other leaders, in case it is elected after a stop of the whole cluster.
 
@@ -81,8 +81,8 @@ pub struct StopFacts<'a> {
     pub has_quorum: bool,
     /// Whether the controller has allowed the node to stop.
     pub may_stop: bool,
-    /// False while the node still has to upload to the bucket.
-    pub has_saved: bool,
+    /// Whether the node's last upload to the bucket has ended, or is not needed.
+    pub is_last_upload_done: bool,
 }
 
 /// What the node does next.
@@ -92,8 +92,8 @@ pub enum StopStep {
     Wait,
     /// Ask the controller to make these transfers, whose successors this node has chosen.
     PassOn(Vec<Transfer>),
-    /// Begin the last upload.
-    Save,
+    /// Begin the last upload to the bucket.
+    StartLastUpload,
     /// Ask the controller for permission to stop, in every heartbeat from now on.
     RequestStop,
     /// The last step: fetch the newest records from other leaders.
@@ -123,7 +123,7 @@ enum Stage {
     /// because the upload saves a restore point of the cluster, which needs full ISRs.
     Moving,
     /// The node makes its last upload to the bucket.
-    Saving,
+    Uploading,
     /// The controller takes the node out of its ISRs, and moves what it still leads.
     RequestingStop,
     /// The controller has allowed the stop, but the node's metadata may not show that yet.
@@ -178,7 +178,7 @@ impl StopSequence {
         let may_wait = |ms_max: u64| facts.has_quorum && waited_ms < ms_max;
         match self.stage {
             Stage::Draining => self.next_drain_step(now_ms, facts).unwrap_or_else(|| {
-                if facts.has_saved {
+                if facts.is_last_upload_done {
                     return self.enter(Stage::RequestingStop, now_ms, StopStep::RequestStop);
                 }
                 self.enter(Stage::Moving, now_ms, StopStep::Wait)
@@ -187,16 +187,16 @@ impl StopSequence {
                 transfers if !transfers.is_empty() && may_wait(CONTROLLER_WAIT_MS) => {
                     StopStep::PassOn(transfers)
                 }
-                _ => self.enter(Stage::Saving, now_ms, StopStep::Save),
+                _ => self.enter(Stage::Uploading, now_ms, StopStep::StartLastUpload),
             },
-            Stage::Saving
-                if !facts.has_saved
+            Stage::Uploading
+                if !facts.is_last_upload_done
                     && facts.state.can_hand_over()
                     && may_wait(LAST_UPLOAD_WAIT_MS) =>
             {
                 StopStep::Wait
             }
-            Stage::Saving => self.enter(Stage::RequestingStop, now_ms, StopStep::RequestStop),
+            Stage::Uploading => self.enter(Stage::RequestingStop, now_ms, StopStep::RequestStop),
             Stage::RequestingStop if facts.may_stop => {
                 self.enter(Stage::Leaving, now_ms, StopStep::Wait)
             }

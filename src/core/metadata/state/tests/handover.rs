@@ -242,7 +242,7 @@ fn stop_step(
     script: &Script,
     now_ms: u64,
     missing: [[i64; 2]; 2],
-    has_saved: bool,
+    is_last_upload_done: bool,
 ) -> StopStep {
     let topic_id = script.state.topic_by_name("t").unwrap().id;
     let backlog = |(index, [two, three]): (i32, [i64; 2])| Backlog {
@@ -260,7 +260,7 @@ fn stop_step(
         backlogs: &backlogs,
         has_quorum: true,
         may_stop: false,
-        has_saved,
+        is_last_upload_done,
     };
     sequence.next(now_ms, &facts)
 }
@@ -297,7 +297,7 @@ fn an_ordinary_stop_asks_at_once_and_one_with_an_upload_moves_its_leaders_first(
     let step = stop_step(&mut sequence, &script, 1, drained, false);
     pass_on(&mut script, step);
     assert_eq!(leaders(&script), [2, 2]);
-    assert_eq!(stop_step(&mut sequence, &script, 2, drained, false), StopStep::Save);
+    assert_eq!(stop_step(&mut sequence, &script, 2, drained, false), StopStep::StartLastUpload);
     assert_eq!(stop_step(&mut sequence, &script, 3, drained, false), StopStep::Wait);
     assert_eq!(stop_step(&mut sequence, &script, 4, drained, true), StopStep::RequestStop);
 }

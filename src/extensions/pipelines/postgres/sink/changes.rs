@@ -455,8 +455,11 @@ where
             continue;
         }
         let index = index.ok_or_else(|| {
-            let remedy =
-                if name == DELETED { events::PROPOSE_DELETES } else { "add it with ALTER TABLE" };
+            let remedy = if name == DELETED {
+                events::FLATTENED_DELETES_HINT
+            } else {
+                "add it with ALTER TABLE"
+            };
             format!("table {} has no column {name}; {remedy}", table.label())
         })?;
         let column = &table.columns[index];

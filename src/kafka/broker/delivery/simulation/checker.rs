@@ -12,6 +12,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) type CheckResult = Result<(), String>;
 
+/// Identifies the lock that one leader has given one member, or one holder, on one record.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct LockId {
+    pub(super) leader: usize,
+    pub(super) member: usize,
+    pub(super) offset: i64,
+}
+
 /// A member's lock on one record, as that member knows it.
 #[derive(Debug, Clone, Copy)]
 struct Claim {
@@ -105,7 +113,7 @@ impl DeliveryChecker {
         if self.confirmed.get(&offset).is_some_and(|step| *step < delivery.requested_in) {
             return Err(format!("{offset} returned after its accept was confirmed"));
         }
-        if self.delays.get(&offset).is_some_and(|at| delivery.now_ms < *at) {
+        if self.delays.get(&offset).is_some_and(|due_ms| delivery.now_ms < *due_ms) {
             return Err(format!("{offset} was delivered before its time"));
         }
         if self.is_ordered && key.is_some() && !self.removed.contains(&offset) {
@@ -113,13 +121,17 @@ impl DeliveryChecker {
                 .claims
                 .iter()
                 .filter(|(_, claim)| !claim.has_ended && claim.until_ms > delivery.now_ms);
-            if let Some(((_, other), _)) = held.find(|((_, at), _)| self.records[at] == key) {
+            if let Some(((_, other), _)) = held.find(|((_, locked), _)| self.records[locked] == key)
+            {
                 return Err(format!("{offset} was delivered during a lock on {other} of its key"));
             }
-            let same = self.records.iter().filter(|(at, other)| **at != offset && **other == key);
+            let same = self
+                .records
+                .iter()
+                .filter(|(other, other_key)| **other != offset && **other_key == key);
             for (&other, _) in same {
                 let was_delivered =
-                    self.delivered.get(&other).is_some_and(|at| *at < delivery.requested_in);
+                    self.delivered.get(&other).is_some_and(|step| *step < delivery.requested_in);
                 if self.is_held(leader, other, delivery.now_ms) {
                     return Err(format!("{offset} is in flight beside {other} of its key"));
                 } else if other < offset
@@ -188,11 +200,11 @@ impl DeliveryChecker {
         }
     }
 
-    /// A leader has ended the lock of (leader, holder, offset).
-    pub(super) fn end_receipt(&mut self, at: (usize, usize, i64), is_accept: bool, now_ms: i64) {
-        let (_, holder, offset) = at;
-        self.acknowledge(at, is_accept, now_ms);
-        self.confirm(at, false, 0);
+    /// Notes that a leader has ended a lock that was held with a receipt.
+    pub(super) fn end_receipt(&mut self, lock: LockId, is_accept: bool, now_ms: i64) {
+        let LockId { member: holder, offset, .. } = lock;
+        self.acknowledge(lock, is_accept, now_ms);
+        self.confirm(lock, false, 0);
         self.accepted.extend(is_accept.then_some(offset));
         if let Some(receipt) =
             self.receipts.get_mut(&offset).filter(|receipt| receipt.holder == holder)
@@ -201,46 +213,47 @@ impl DeliveryChecker {
         }
     }
 
-    /// The lock on `offset` under this leader, if `member` has it.
-    fn claim(&mut self, leader: usize, member: usize, offset: i64) -> Option<&mut Claim> {
-        self.claims.get_mut(&(leader, offset)).filter(|claim| claim.member == member)
+    /// The state of the lock, unless it has been removed or has gone to another member.
+    fn claim(&mut self, lock: LockId) -> Option<&mut Claim> {
+        self.claims.get_mut(&(lock.leader, lock.offset)).filter(|claim| claim.member == lock.member)
     }
 
-    pub(super) fn renew(&mut self, at: (usize, usize, i64), now_ms: i64, until_ms: i64) {
-        if let Some(claim) = self.claim(at.0, at.1, at.2).filter(|claim| claim.until_ms > now_ms) {
+    /// Extends the lock to `until_ms`, unless it has expired.
+    pub(super) fn renew(&mut self, lock: LockId, now_ms: i64, until_ms: i64) {
+        if let Some(claim) = self.claim(lock).filter(|claim| claim.until_ms > now_ms) {
             claim.until_ms = until_ms.max(claim.until_ms);
         }
     }
 
-    /// A leader has applied an acknowledgement of (leader, member, offset).
-    pub(super) fn acknowledge(&mut self, at: (usize, usize, i64), is_accept: bool, now_ms: i64) {
-        if let Some(claim) = self.claim(at.0, at.1, at.2).filter(|claim| claim.until_ms > now_ms) {
+    /// Notes that a leader has applied an acknowledgement that ends the lock.
+    pub(super) fn acknowledge(&mut self, lock: LockId, is_accept: bool, now_ms: i64) {
+        if let Some(claim) = self.claim(lock).filter(|claim| claim.until_ms > now_ms) {
             claim.is_pending = true;
         }
         let own = self
             .claims
             .iter_mut()
-            .filter(|((_, offset), claim)| (claim.member, *offset) == (at.1, at.2));
+            .filter(|((_, offset), claim)| claim.member == lock.member && *offset == lock.offset);
         for (_, claim) in own {
             claim.has_ended = true;
-            self.accepted.extend(is_accept.then_some(at.2));
+            self.accepted.extend(is_accept.then_some(lock.offset));
         }
     }
 
-    /// Ends the lock of (leader, member, offset). With `is_accept`, the record must not be
-    /// delivered to a fetch that is sent after `step`.
-    pub(super) fn confirm(&mut self, at: (usize, usize, i64), is_accept: bool, step: u64) {
-        if self.claim(at.0, at.1, at.2).is_some() {
-            self.claims.remove(&(at.0, at.2));
+    /// Ends the lock. With `is_accept`, the record must not be delivered to a fetch that is sent
+    /// after `step`.
+    pub(super) fn confirm(&mut self, lock: LockId, is_accept: bool, step: u64) {
+        if self.claim(lock).is_some() {
+            self.claims.remove(&(lock.leader, lock.offset));
         }
         if is_accept {
-            self.confirmed.entry(at.2).or_insert(step);
+            self.confirmed.entry(lock.offset).or_insert(step);
         }
     }
 
-    /// Notes that the acknowledgement of (leader, member, offset) has failed.
-    pub(super) fn refuse(&mut self, at: (usize, usize, i64)) {
-        if let Some(claim) = self.claim(at.0, at.1, at.2) {
+    /// Notes that the acknowledgement of the locked record has failed.
+    pub(super) fn refuse(&mut self, lock: LockId) {
+        if let Some(claim) = self.claim(lock) {
             claim.is_pending = false;
         }
     }
@@ -250,7 +263,7 @@ impl DeliveryChecker {
         let own = self
             .claims
             .iter_mut()
-            .filter(|((at, _), claim)| (*at, claim.member) == (leader, member));
+            .filter(|((granted_by, _), claim)| *granted_by == leader && claim.member == member);
         own.for_each(|(_, claim)| claim.until_ms = i64::MIN);
     }
 

@@ -13,7 +13,7 @@ use super::super::state::{
     StoredState, is_missing,
 };
 use super::super::{pages, stored};
-use super::checker::{CheckResult, Delivery, DeliveryChecker};
+use super::checker::{CheckResult, Delivery, DeliveryChecker, LockId};
 use super::redrive::Redrives;
 use crate::delivery::state::{KeyHash, Scan, ScannedRecord};
 use bytes::Bytes;
@@ -650,10 +650,10 @@ impl World {
             return self.reach("an expired lock refuses an acknowledgement");
         };
         for (offset, kind) in acks.clone() {
-            let at = (id, member, offset);
+            let lock = LockId { leader: id, member, offset };
             self.checker.given_up.extend((kind == AckKind::Reject).then_some(offset));
             if kind != AckKind::Renew {
-                self.checker.acknowledge(at, kind == AckKind::Accept, now_ms);
+                self.checker.acknowledge(lock, kind == AckKind::Accept, now_ms);
             }
             if kind == AckKind::Gap {
                 self.reach("a removed record is acknowledged");
@@ -744,26 +744,19 @@ impl World {
             }
             Ticket::Acks { member, acks, now_ms } => {
                 for (offset, kind) in acks {
+                    let lock = LockId { leader: id, member, offset };
                     if kind == AckKind::Renew {
                         if is_ok {
-                            self.checker.renew(
-                                (id, member, offset),
-                                now_ms,
-                                now_ms + self.policy.lock_ms,
-                            );
+                            self.checker.renew(lock, now_ms, now_ms + self.policy.lock_ms);
                         }
                     } else if is_ok {
-                        self.checker.confirm(
-                            (id, member, offset),
-                            kind == AckKind::Accept,
-                            self.step,
-                        );
+                        self.checker.confirm(lock, kind == AckKind::Accept, self.step);
                     } else if self.policy.is_ordered
                         && matches!(kind, AckKind::Accept | AckKind::Gap)
                     {
-                        self.checker.confirm((id, member, offset), false, self.step);
+                        self.checker.confirm(lock, false, self.step);
                     } else {
-                        self.checker.refuse((id, member, offset));
+                        self.checker.refuse(lock);
                         self.leader(id).held[member].insert(offset);
                         self.reach("an acknowledgement is undone");
                     }

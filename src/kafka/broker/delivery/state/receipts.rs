@@ -36,7 +36,8 @@ pub(crate) enum ReceiptAckResult {
 }
 
 impl SharePartition {
-    /// Applies `acks` in order. After an error, none is applied.
+    /// Applies `acks` in order, and returns a result for each. If they include a renewal and the
+    /// group does not allow renewals, this fails without applying any of them.
     pub(crate) fn acknowledge_receipts(
         &mut self,
         acks: &[ReceiptAck],

@@ -2,7 +2,7 @@
 //! which they present to acknowledge the record. The simulated workers also present receipts late,
 //! repeatedly, and to leaders that did not issue them.
 
-use super::{CheckResult, Ticket, World};
+use super::{CheckResult, LockId, Ticket, World};
 use crate::delivery::state::{ReceiptAck, ReceiptAckResult};
 use purlin_admin_api::receipts::{Holder, Verb};
 use purlin_base::types::Offset;
@@ -67,7 +67,8 @@ impl World {
             _ => Ok(()),
         };
         if ends_lock {
-            self.checker.end_receipt((id, holder, offset), verb == Verb::Accept, now_ms);
+            let lock = LockId { leader: id, member: holder, offset };
+            self.checker.end_receipt(lock, verb == Verb::Accept, now_ms);
             self.checker.given_up.extend((verb == Verb::Reject).then_some(offset));
         }
         let redeeming = PendingReceiptAck { receipt, verb, result, ends_lock, now_ms, outcome };
@@ -89,7 +90,10 @@ impl World {
                 self.reach("a receipt waits for its earlier acknowledgement");
                 self.acknowledge_receipts(id, receipt, verb);
             }
-            (_, Verb::Accept) => self.checker.confirm((id, holder, offset), true, self.step),
+            (_, Verb::Accept) => {
+                let lock = LockId { leader: id, member: holder, offset };
+                self.checker.confirm(lock, true, self.step);
+            }
             (_, Verb::Renew) => {
                 self.checker.renew_receipt(holder, offset, now_ms + self.policy.lock_ms);
             }

@@ -136,12 +136,12 @@ impl PossibleReset {
         let drafts: Vec<_> = drafts.collect();
         let listing = match drafts.is_empty() || self.is_marked || rewinds {
             true => Listing::Listed,
-            false => broker.commit_streaks.extend(group, broker.context.clock.monotonic_ms()),
+            false => broker.commit_streaks.count_commit(group, broker.context.clock.monotonic_ms()),
         };
         for draft in drafts {
             match listing {
                 Listing::Listed => events::record(broker, call, draft),
-                Listing::Last => events::record(broker, call, draft.because(STREAK_NOTE)),
+                Listing::ListedWithNote => events::record(broker, call, draft.because(STREAK_NOTE)),
                 Listing::Omitted => {}
             }
         }
