@@ -136,7 +136,13 @@ pub(super) async fn grant_vote(group: &Group, id: i32, vote: Vote) {
 /// Nodes 1 and 3 have gone on without entries that the stopped node 2 has applied. With
 /// `outranks`, those are of a later term than their own, and otherwise of an earlier one.
 async fn forked(outranks: bool) -> Group {
-    fork_with(outranks, async |group| group.kill(NodeId(2), None).await).await
+    // Only the process dies. A power cut could lose the unsynced commit mark, by which node 2 knows
+    // what it has applied.
+    let kill = async |group: &mut Group| {
+        let mesh = group.mesh.clone();
+        group.node_mut(NodeId(2)).halt(&mesh, false).await;
+    };
+    fork_with(outranks, kill).await
 }
 
 async fn fork_with(outranks: bool, silence_bystander: impl AsyncFnOnce(&mut Group)) -> Group {

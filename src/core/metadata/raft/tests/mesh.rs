@@ -443,7 +443,7 @@ impl Node {
         assert!(stopped.is_ok() || !clean, "{stopped:?}");
     }
 
-    /// As `kill -9`, and with `seed` also as a power cut: what was not synced may be gone.
+    /// Cuts the power. `seed`, which is 0 by default, decides which unsynced changes survive.
     pub(super) async fn kill(&mut self, mesh: &Mesh, seed: Option<u64>) {
         self.disk.cut_power_at(self.disk.changes());
         self.delay.set("", Duration::ZERO);
