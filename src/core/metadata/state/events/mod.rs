@@ -6,9 +6,9 @@
 //!  RecordEvents(occurrences) ----------------------------------+
 //! ```
 //!
-//! A proposal that can change something of interest carries its [`Origin`]. Each node derives the
+//! A proposal that can change something of interest carries its `Origin`. Each node derives the
 //! events from the states before and after it, so they are committed with the change itself.
-//! Changes outside the metadata, such as a reset of offsets, arrive as finished [`Occurrence`]s.
+//! Changes outside the metadata, such as a reset of offsets, arrive as finished `Occurrence`s.
 //!
 //! Invariants:
 //! - No rule reads the history, and the state's digest leaves it out. Two releases may therefore
