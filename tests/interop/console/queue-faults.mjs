@@ -286,6 +286,8 @@ async function fewRights() {
   })
 
   await step('the commands look for holds and count dead letters without a denial', async () => {
+    // A refresh of the open page would be denied if a right were removed just after its check.
+    await page.goto('about:blank')
     await purlin('acl add --user ann --operation describe-configs --topic payments --topic orders')
     await purlin('acl remove --user ann --operation read --topic dlq.jobs')
     await purlin('acl add --user ann --operation describe --topic dlq.jobs')
